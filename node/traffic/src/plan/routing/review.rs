@@ -3,7 +3,9 @@
 //!
 //! Only a refusal of the client counts. A removed service, another route or a limit ends nothing.
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -13,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::may_pass;
 use crate::http::message::ParsedRequest;
-use crate::http::rules::{Action, History, Origin, Request, Scratch, host_in};
+use crate::http::rules::{Action, FileRequest, History, Origin, Request, Scratch, host_in};
 use crate::plan::model::{Plan, Role, ServicePlan};
 use crate::tls::{ClientFacts, PeerChain, Session};
 
@@ -31,6 +33,9 @@ pub struct Admitted {
     pub(crate) target: Option<Target>,
     /// The head, if this is a request.
     pub(crate) request: Option<Vec<u8>>,
+    /// The names of the request's file or script, with its own path last. They need not be UTF-8.
+    #[serde(default)]
+    pub(crate) found: Vec<OsString>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -149,14 +154,38 @@ impl Admitted {
             return (self.peer, Review::Admitted);
         };
         request.origin = origin;
-        let review = match rules.decide(site, (&request, url), scratch, now).1 {
-            Action::Respond(response) if matches!(response.status, 401 | 403) => {
-                Review::Refused(format!("its request would now get status {}", response.status))
-            }
-            Action::Wait(_) => Review::Undecided,
-            _ => Review::Admitted,
+        let after_lookup = match rules.decide(site, (&request, url), scratch, now).1 {
+            Action::Serve(file, _) => self.history_after_lookup(&file),
+            action => return (origin.client, review_of(&action)),
         };
-        (origin.client, review)
+        let Some(history) = &after_lookup else { return (origin.client, Review::Admitted) };
+        let request = Request { history, ..request };
+        (origin.client, review_of(&rules.decide(site, (&request, url), scratch, now).1))
+    }
+
+    /// The request's history if the lookup of `file` had found the same again. `None` if it has another route now.
+    fn history_after_lookup(&self, file: &FileRequest) -> Option<History> {
+        let (path, other_names) = self.found.split_last()?;
+        let candidate = file.wanted.candidates.iter().find(|candidate| candidate.path == *path)?;
+        let mut history = History::uncounted();
+        match candidate.script(&file.root) {
+            Some(mut script) => {
+                script.other_names = other_names.iter().map(PathBuf::from).collect();
+                history.script = Some(Box::new((Arc::clone(&file.wanted.directory), script)));
+            }
+            None => history.files = self.found.iter().map(PathBuf::from).collect(),
+        }
+        Some(history)
+    }
+}
+
+fn review_of<T>(action: &Action<'_, T>) -> Review {
+    match action {
+        Action::Respond(response) if matches!(response.status, 401 | 403) => {
+            Review::Refused(format!("its request would now get status {}", response.status))
+        }
+        Action::Wait(_) => Review::Undecided,
+        _ => Review::Admitted,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Ends the connections and requests whose clients or servers a changed plan or file would refuse.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -166,7 +167,8 @@ fn describe(item: Item, plan: &Plan, connections: &Connections) -> Option<(Key, 
         entry: entry.and_then(name),
         tls,
         target,
-        request: request.map(|request| request.head.to_vec()),
+        request: request.as_ref().map(|request| request.head.to_vec()),
+        found: request.into_iter().flat_map(|request| request.found).map(PathBuf::into_os_string).collect(),
     };
     Some((key, admitted))
 }

@@ -403,7 +403,12 @@ impl Exchange {
         let has_passed =
             matches!(self.state, State::Forwarding | State::Serving(_) | State::Ended(Progress::Upgraded));
         let route = self.tx.route.as_ref().filter(|_| has_passed)?;
+        let found = match &self.state {
+            State::Serving(serving) => serving.names.clone(),
+            _ => self.tx.history.script.iter().flat_map(|found| found.1.names()).cloned().collect(),
+        };
         Some(Passed {
+            found,
             connection: self.tx.owner.connection,
             head: &self.tx.head,
             site: &route.site,

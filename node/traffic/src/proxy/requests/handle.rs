@@ -1,5 +1,7 @@
 //! The types by which drivers and the event loop refer to an exchange.
 
+use std::path::PathBuf;
+
 use crate::plan::{ServerPlan, ServicePlan};
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
@@ -58,4 +60,6 @@ pub(crate) struct Passed<'a> {
     pub(crate) service: &'a ServicePlan,
     /// The position of its server in `service`.
     pub(crate) server: Option<usize>,
+    /// The names of the file or script that was found for it, with its own path last.
+    pub(crate) found: Vec<PathBuf>,
 }

@@ -39,7 +39,7 @@ pub(super) struct Found {
     pub(super) content: Content,
     /// Whether the request names a directory, and this is its index.
     pub(super) is_index: bool,
-    /// The file's path below the root, and its [other names](Root::other_names).
+    /// The file's [other names](Root::other_names), and then its path below the root.
     pub(super) names: Vec<PathBuf>,
     /// The same for the compressed copy that is sent in its place.
     pub(super) copy_names: Vec<PathBuf>,

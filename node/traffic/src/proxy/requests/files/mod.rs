@@ -37,6 +37,8 @@ pub(super) struct Serving {
     has_servers: bool,
     /// See [`FileRequest::permitted`].
     permitted: Option<Vec<PathBuf>>,
+    /// The [names](Found::names) of the file that is being sent.
+    pub(super) names: Vec<PathBuf>,
     state: State,
 }
 
@@ -59,7 +61,7 @@ impl Serving {
             }));
             tx.set_timeout(Some(STALL_TIMEOUT), local);
         }
-        Box::new(Self { root, has_servers, permitted, state })
+        Box::new(Self { root, has_servers, permitted, names: Vec::new(), state })
     }
 
     pub(super) fn advance(
@@ -172,6 +174,7 @@ impl Serving {
                 None => found.representation.respond(&tx.outgoing.head, now, &mut lines),
             };
         tx.responder.prepare_edited(status, &lines, now);
+        self.names = found.names;
         self.state = match found.content {
             Content::Small(all) => {
                 State::FromMemory(OwnResponse::new(all.slice(bytes.start as usize..bytes.end as usize), ""))

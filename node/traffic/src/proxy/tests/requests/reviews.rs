@@ -160,6 +160,45 @@ fn each_restriction_of_a_site_ends_its_downloads_and_tunnels() {
 }
 
 #[test]
+fn a_restriction_ends_the_download_of_its_file_under_any_name() {
+    const LENGTH: u64 = 1 << 30;
+    let root = tempfile::tempdir().unwrap();
+    std::fs::create_dir(root.path().join("d")).unwrap();
+    std::fs::File::create(root.path().join("d/index.html")).unwrap().set_len(LENGTH).unwrap();
+    std::os::unix::fs::symlink("d/index.html", root.path().join("latest")).unwrap();
+    let files = format!("files = '{}'", root.path().display());
+    let before = format!("{SITE}tls = false\nrule = [{{ path = '/mirror', {files} }}, {{ {files} }}]\n");
+    for path in ["/d/", "/latest", "/mirror/d/index.html"] {
+        let mut bench = Bench::new(&before);
+        let mut client = bench.connect(2);
+        client.send(&format!("{}\r\n", REQUEST.replace("/live", path)));
+        assert_eq!(client.line(), "HTTP/1.1 200 OK\r\n");
+        bench.apply(&format!("{before}policy = [{{ path_is = '/d/index.html', deny = true }}]"));
+        bench.await_event();
+        let received = std::io::copy(&mut client.0, &mut std::io::sink()).unwrap_or(0);
+        assert!(received < LENGTH, "{path}");
+    }
+}
+
+#[test]
+fn a_restriction_ends_the_response_of_its_script_under_any_name() {
+    let root = tempfile::tempdir().unwrap();
+    std::fs::write(root.path().join("index.php"), "").unwrap();
+    let rule = format!("files = '{}', scripts = ['/*.php'], fallback = '/index.php'", root.path().display());
+    let before = format!("{SITE}tls = false\nrule = [{{ {rule} }}]\n");
+    for (path, denied) in
+        [("/index.php/route", "/route"), ("/index.php/x", "/index.php"), ("/x", "/index.php")]
+    {
+        let mut bench = Bench::new(&before);
+        let mut client = bench.connect(2);
+        client.send(&format!("{}\r\n", REQUEST.replace("/live", path)));
+        let _script = bench.origin.accept();
+        bench.apply(&format!("{before}policy = [{{ path_is = '{denied}', deny = true }}]"));
+        assert_eq!(client.message().status(), 403, "{path}");
+    }
+}
+
+#[test]
 fn behind_a_trusted_proxy_the_list_judges_the_client_and_not_the_proxy() {
     let before = format!("{SITE}tls = false\nhttp.trusted_proxies = '127.0.0.0/8'\n");
     let after =
