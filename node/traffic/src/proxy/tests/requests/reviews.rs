@@ -175,7 +175,7 @@ fn a_restriction_ends_the_download_of_its_file_under_any_name() {
         assert_eq!(client.line(), "HTTP/1.1 200 OK\r\n");
         bench.apply(&format!("{before}policy = [{{ path_is = '/d/index.html', deny = true }}]"));
         bench.await_event();
-        let received = std::io::copy(&mut client.0, &mut std::io::sink()).unwrap_or(0);
+        let received = io::copy(&mut client.0, &mut io::sink()).unwrap_or(0);
         assert!(received < LENGTH, "{path}");
     }
 }
