@@ -51,8 +51,11 @@ impl Planner<'_> {
             {
                 continue;
             }
-            let begun = self.begin_move(now, &vip, request, ticket.is_some());
-            open.add(vip, begun);
+            open.add(if planned_moves.has_move(&vip) {
+                Err(NotMoved::unknown(vip, "it is being moved already"))
+            } else {
+                self.begin_move(now, &vip, request, ticket.is_some()).map_err(|why| NotMoved::stays(vip, why))
+            });
         }
         self.node.planned_moves.push(open);
         self.poll(now);
@@ -68,9 +71,6 @@ impl Planner<'_> {
     ) -> Result<PlannedMove, String> {
         let new_holder = self.routers.new_holder(now, name, request.to.as_deref(), &self.node.peers);
         let router = self.routers.named_mut(name).ok_or("there is no such address in the configuration")?;
-        if self.node.planned_moves.has_move(name) {
-            return Err("it is being moved already".to_owned());
-        }
         if self.node.upgrade.is_under_way() && !self.node.is_stopping {
             return Err("this node is being upgraded".to_owned());
         }

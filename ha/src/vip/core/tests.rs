@@ -164,9 +164,32 @@ fn a_request_to_move_joins_the_move_that_the_node_has_begun_itself() {
         });
         reply.unwrap()
     };
-    assert_eq!(reply(Some("lb3"), true).refused[0].why, "it is being moved already");
+    assert_eq!(reply(Some("lb3"), true).refused, [NotMoved::unknown("www", "it is being moved already")]);
     assert_eq!(reply(None, true).moved[0].to, "lb2");
     assert!(reply(None, false).refused[0].why.starts_with("lb2 did not take it"), "the result of that move");
+}
+
+#[test]
+fn a_holder_that_resumes_takes_the_clients_back_at_the_first_advert_of_its_standby() {
+    let mut bench = holder_with_peer();
+    let source = IpAddr::from([192, 0, 1, 2]);
+    let router = RouterStatus {
+        name: "www".to_owned(),
+        source: source.to_string(),
+        standby: true,
+        ..RouterStatus::default()
+    };
+    let message = PeerMessage::status(PeerStatus { vips: vec![router], ..PeerStatus::default() });
+    bench.run(Duration::from_secs(40));
+    bench.input(Input::PeerMessage { from: 2, message: Box::new(message) });
+    let own = bench.orders.iter().find_map(|order| match order {
+        Order::SendAdvert { advert, .. } => Some(advert.clone()),
+        _ => None,
+    });
+    bench.seen();
+    bench.now = bench.now + Duration::from_secs(3);
+    bench.input(Input::Advert { router: bench.id(), source, message: own.expect("an advert") });
+    assert_eq!(bench.seen(), ["announce", "advertise"]);
 }
 
 #[test]

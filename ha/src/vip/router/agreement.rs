@@ -73,15 +73,22 @@ impl VirtualRouter {
         else {
             return false;
         };
-        let is_dismissed = if self.vip.terms.offer().is_some_and(|offer| offer.to == peer) {
-            false
-        } else {
-            self.former_holder(now, node) == Some(peer) || self.standing_by.remove(&peer)
-        };
-        if is_dismissed {
-            self.repeat_advert(now, node);
+        if self.vip.terms.offer().is_some_and(|offer| offer.to == peer) {
+            return false;
         }
-        is_dismissed
+        if self.former_holder(now, node) != Some(peer) {
+            if !self.standing_by.remove(&peer) {
+                return false;
+            }
+            // The peer may have taken over since its last status, while this process paused. Then it has the clients, and
+            // resets their connections.
+            if self.claims.ends_silence(now, &self.vip) {
+                self.reclaim.on_split_end(now, &self.vip, node);
+            }
+            self.announce(now, node);
+        }
+        self.repeat_advert(now, node);
+        true
     }
 
     /// The peer that has offered this node its term, and still has to give way.

@@ -280,10 +280,10 @@ impl OpenRequest {
     }
 
     /// Adds the move of an address, or the reason why it cannot begin.
-    pub(crate) fn add(&mut self, vip: String, begun: Result<PlannedMove, String>) {
+    pub(crate) fn add(&mut self, begun: Result<PlannedMove, NotMoved>) {
         match begun {
             Ok(planned) => self.moves.push(planned),
-            Err(why) => self.reply.refused.push(NotMoved::stays(vip, why)),
+            Err(not_moved) => self.reply.refused.push(not_moved),
         }
     }
 
