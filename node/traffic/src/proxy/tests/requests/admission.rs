@@ -218,7 +218,9 @@ fn origin() -> SocketAddr {
                 head if head.contains("10.0.0.1") => 200,
                 _ => 204,
             };
-            peer.send(&format!("HTTP/1.1 {status} OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"));
+            let response = format!("HTTP/1.1 {status} OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+            // The next guard may have ended the request already.
+            let _ = peer.0.get_mut().write_all(response.as_bytes());
         }
     };
     std::thread::spawn(move || listener.incoming().flatten().map(Peer::new).for_each(serve));
