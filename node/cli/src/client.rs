@@ -104,14 +104,21 @@ impl Target {
 
     /// Describes a connection that broke. With TLS 1.3, a node may still refuse the certificate after the
     /// client's handshake is complete.
-    fn connection_error(&self, error: &hyper::Error) -> ApiError {
-        let remedy = match self {
-            Self::Local(_) => "the node may have ended: see its log",
-            Self::Remote(_) => {
-                "it may have refused the certificate (`cygnet events` there says why), or have ended"
+    fn connection_error(&self, method: &Method, error: &hyper::Error) -> ApiError {
+        let (code, remedy) = match self {
+            Self::Local(_) if method == Method::GET => {
+                (ErrorCode::Error, "the node may have ended: see its log")
             }
+            Self::Local(_) => (
+                ErrorCode::TimedOut,
+                "the node may have ended, before or after it has done that: see its log",
+            ),
+            Self::Remote(_) => (
+                ErrorCode::Error,
+                "it may have refused the certificate (`cygnet events` there says why), or have ended",
+            ),
         };
-        ApiError::new(ErrorCode::Error, format!("the connection to {self} broke: {error}"), remedy)
+        ApiError::new(code, format!("the connection to {self} broke: {error}"), remedy)
     }
 }
 
@@ -229,11 +236,11 @@ async fn exchange(
     body: Bytes,
 ) -> Result<Response<Bytes>, ApiError> {
     let stream = node.connect().await?;
-    let broken = |error: hyper::Error| node.connection_error(&error);
+    let broken = |error: hyper::Error| node.connection_error(&method, &error);
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
     let request = Request::builder()
-        .method(method)
+        .method(&method)
         .uri(path)
         .header(HOST, "cygnet")
         .header(RELEASE_HEADER, RELEASE)

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use super::Session;
 use super::exit::{CommandResult, Exit};
 use super::output::{Cell, Colour, Table, or_dash};
-use super::switchover::{broken_flows, connection_effect, facts_after_upgrades};
+use super::switchover::{broken_flows, connection_effect, facts_after_upgrades, post_after_upgrade};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::Admin;
 use cygnet_daemon::reporting::status::Status;
@@ -137,7 +137,7 @@ fn drain(args: &DrainArgs, watch: bool, session: &mut Session<'_>) -> CommandRes
     if !force {
         facts_after_upgrades(session)?;
     }
-    let first: NodeSet = session.client.post("/v1/node", &dry)?;
+    let first: NodeSet = post_after_upgrade("/v1/node", &dry, session)?;
     if first.changed && !first.gives_up.is_empty() {
         let question = format!(
             "{} gives up {}{}. {}",
@@ -174,7 +174,7 @@ fn describe_impact(first: &NodeSet) -> String {
 
 /// Sends the change, and prints its effects.
 fn send_change(request: &SetNode, session: &mut Session<'_>) -> CommandResult {
-    let set: NodeSet = session.client.post("/v1/node", request)?;
+    let set: NodeSet = post_after_upgrade("/v1/node", request, session)?;
     let exit = if request.dry_run && set.changed { Exit::Differs } else { Exit::Ok };
     if session.screen.write_if_json(&set)? {
         return Ok(exit);

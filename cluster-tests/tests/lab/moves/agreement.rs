@@ -111,6 +111,24 @@ fn a_switchover_waits_for_the_upgrade_of_its_target_and_outlasts_that_of_the_pre
 }
 
 #[test]
+fn a_switchover_that_begins_together_with_an_upgrade_of_its_node_is_done() -> Result<()> {
+    enter::lab(|| {
+        let all = pair()?;
+        let mut session = Session::open(CLIENT, SERVICE)?;
+        for (from, to) in [("lb1", "lb2"), ("lb2", "lb1"), ("lb1", "lb2")] {
+            let node = all.node(from)?;
+            scope(|scope| {
+                let upgrade = scope.spawn(|| node.json(&["upgrade"]));
+                switch(&all, from, to)?;
+                upgrade.join().expect("no panic")
+            })?;
+            all.redundant()?;
+        }
+        session.ensure_through("lb1")
+    })
+}
+
+#[test]
 fn two_holders_in_contact_do_not_take_the_clients_from_each_other() -> Result<()> {
     enter::lab(|| {
         let all = pair()?;

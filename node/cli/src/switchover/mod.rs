@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use cygnet_ha::vip::driver::{Moved, NotMoved};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::Session;
 use super::exit::{CommandResult, Exit, Stop};
@@ -18,6 +19,7 @@ use cygnet_daemon::shared::view::UPGRADE_TIME;
 use cygnet_daemon::types::facts::{Facts, MemberFacts};
 use cygnet_daemon::types::report::Phase;
 use cygnet_daemon::types::switchover::{SwitchOver, SwitchedOver};
+use cygnet_daemon::types::upgrade::TAKING_OVER;
 use plan::Plan;
 
 /// How often to check whether an upgrade has ended.
@@ -132,7 +134,24 @@ impl Requests<'_> {
 }
 
 fn post(request: &SwitchOver, session: &Session<'_>) -> Result<SwitchedOver, ApiError> {
-    session.client.post("/v1/switchover", request)
+    post_after_upgrade("/v1/switchover", request, session)
+}
+
+/// Repeats a request while the node refuses it for an upgrade, which may have begun since the last status.
+pub(super) fn post_after_upgrade<T: DeserializeOwned>(
+    path: &str,
+    request: &impl Serialize,
+    session: &Session<'_>,
+) -> Result<T, ApiError> {
+    let deadline = Instant::now() + UPGRADE_TIME;
+    loop {
+        match session.client.post(path, request) {
+            Err(refusal) if refusal.error.ends_with(TAKING_OVER) && Instant::now() < deadline => {
+                std::thread::sleep(POLL_INTERVAL)
+            }
+            result => return result,
+        }
+    }
 }
 
 /// All addresses in a result.
@@ -160,7 +179,13 @@ pub(super) fn facts_after_upgrades(session: &Session<'_>) -> Result<Facts, ApiEr
 pub(super) fn run(args: &SwitchoverArgs, session: &mut Session<'_>) -> CommandResult {
     let facts = facts_after_upgrades(session)?;
     let requests = Requests { args, facts: &facts };
-    let plan = plan::plan(&facts, args.to.as_deref(), &args.vip, |node| requests.held_by(node, session))?;
+    let make_plan =
+        || plan::plan(&facts, args.to.as_deref(), &args.vip, |node| requests.held_by(node, session));
+    let mut plan = make_plan()?;
+    if !plan.unheld.is_empty() {
+        // The nodes are queried in turn, so an address that has moved meanwhile was seen on none.
+        plan = make_plan()?;
+    }
     let dry_run = |(holder, vips): &(String, Vec<String>)| {
         post(&requests.request(holder, vips.clone(), true, session), session)
             .map(|result| requests.warn_of_pull(result))
