@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 
 use super::exit::{CommandResult, Exit};
 use super::output::{Cell, Colour, Table, or_dash};
-use super::switchover::{broken_flows, connection_effect, facts_after_upgrades};
+use super::switchover::{broken_flows, connection_effect, facts_after_upgrades, post_after_upgrade};
 use super::{Session, wait};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::Admin;
@@ -150,7 +150,7 @@ fn drain(args: &DrainArgs, watch: bool, wait: Option<Duration>, session: &mut Se
     if !force {
         facts_after_upgrades(session)?;
     }
-    let first: NodeSet = session.client.post("/v1/node", &dry)?;
+    let first: NodeSet = post_after_upgrade("/v1/node", &dry, session)?;
     if first.changed && !first.gives_up.is_empty() {
         let question = format!(
             "{} gives up {}{}. {}",
@@ -187,7 +187,7 @@ fn describe_impact(first: &NodeSet) -> String {
 
 /// Sends the change, prints its effects, and waits for the end of the connections.
 fn send_change(request: &SetNode, wait: Option<Duration>, session: &mut Session<'_>) -> CommandResult {
-    let set: NodeSet = session.client.post("/v1/node", request)?;
+    let set: NodeSet = post_after_upgrade("/v1/node", request, session)?;
     if !session.screen.is_json() {
         print_effects(&set, request, session)?;
         session.screen.out.flush()?;
