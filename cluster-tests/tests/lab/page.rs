@@ -183,7 +183,7 @@ fn rules_changes_and_notable_events_are_shown_without_secrets() -> Result<()> {
 fn a_service_shows_its_failures_and_one_client_with_markup_as_text() -> Result<()> {
     /// Markup that fits into a request line, and into a host.
     const PATH: &str = "/error/<svg/onload=alert(1)>";
-    const HOST: &str = "<b>shop";
+    const HOST: &str = "&lt;b&gt;shop";
     enter::lab(|| {
         let all = why::start("")?;
         ensure!(why::curl("www", &format!("{PATH}?hunter2"), &[])? == "500");

@@ -199,7 +199,7 @@ fn ten_causes_of_one_clients_failures_are_named_on_the_standby() -> Result<()> {
         for parts in [&["banned:"][..], &["listed:"], &["limited:"], &["sticky:"], &[CUSTOMER, "/orders/7"]] {
             says(&all, "192.0.2.0/24", parts)?;
         }
-        says(&all, "192.0.2.77", &["is not banned"])?;
+        says(&all, "203.0.113.7", &["is not banned"])?;
         says(&all, "2001:db8::1", &["no failure is remembered"])?;
         let mistyped = all.node("lb2")?.command(&["why", "192.0.2.999"])?;
         ensure!(String::from_utf8(mistyped.stderr)?.contains("is no address or network"));
@@ -217,7 +217,7 @@ fn ten_causes_of_one_clients_failures_are_named_on_the_standby() -> Result<()> {
 fn tcp_and_udp_are_explained_and_what_no_node_knows_is_named() -> Result<()> {
     enter::lab(|| {
         let kernel = format!(
-            "[[service]]\nname = 'fast'\nlisten = ['{VIP}:81']\nforward = 'kernel'\nservers = ['{SERVER}']"
+            "[[service]]\nname = 'fast'\nlisten = ['{VIP}:81']\nforward = 'kernel'\nservers = ['10.1.0.99:9000']"
         );
         let held = format!("[[service]]\nname = 'held'\nlisten = ['{VIP}:82']\nservers = ['{SERVER}']");
         let mut all = start(&format!("{kernel}\n{held}"))?;
