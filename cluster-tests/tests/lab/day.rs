@@ -57,6 +57,8 @@ fn on_host(node: &str, words: &[&str]) -> Command {
     command.args(["--mount", "--uts", "sh", "-c", HOST, "host"]).arg(folder(node)).args(words);
     let path = std::env::var("PATH").unwrap_or_default();
     command.env("PATH", format!("{}/bin:{path}", enter::FILES)).env("USER", "root").env("COLUMNS", "80");
+    // The commands would find a `cygnet run FILE` in the real home directory.
+    command.env("HOME", folder(node));
     command.env("no_proxy", "*").env_remove("SUDO_USER");
     command
 }

@@ -27,7 +27,7 @@ fn backups_during_a_stream_of_changes_restore_to_committed_versions() {
     let [mut lb1, mut lb2] = Node::cluster([("lb1", ""), ("lb2", "")]);
     lb2.spawn();
     lb1.start();
-    let service = lb1.service(&servers).replace(&lb1.listen().to_string(), "192.0.2.100:8080");
+    let service = lb1.service(&servers);
     let text =
         |version: u64| service.replace("[[service.server]]", &format!("max = {version}\n[[service.server]]"));
     lb1.force_apply(&text(1));
