@@ -431,7 +431,12 @@ impl Workers {
     /// The newest matching failures of each worker, and whether all workers have replied.
     #[must_use]
     pub fn failures(&self, filter: &FailureFilter) -> (Vec<Failure>, bool) {
-        let ask = |thread: &Thread| thread.query(|reply| Command::Failures(filter.clone(), reply));
+        let ask = |thread: &Thread| {
+            thread.query(|reply| Command::Failures(filter.clone(), reply)).or_else(|| {
+                let stores = thread.worker.last_failures.get()?;
+                Some(stores.iter().flat_map(|store| store.list(filter, self.now())).collect())
+            })
+        };
         let replies: Vec<_> = self.threads.iter().map(ask).collect();
         let is_complete = replies.iter().all(Option::is_some);
         (replies.into_iter().flatten().flatten().collect(), is_complete)

@@ -132,6 +132,8 @@ impl EventLoop {
         }
         self.flush_quic();
         self.listeners.close_all(&self.local);
+        let failures = self.local.failures.into_stores();
+        self.local.worker.last_failures.get_or_init(|| failures);
     }
 
     fn turn(&mut self) -> bool {

@@ -194,6 +194,11 @@ impl FailureLog {
         store.record(scratch, now);
     }
 
+    pub(crate) fn into_stores(self) -> [Store; 2] {
+        let Stores { proven, unproven, .. } = self.0.into_inner();
+        [proven, unproven]
+    }
+
     pub(crate) fn list(&self, filter: &FailureFilter, now: Time) -> Vec<Failure> {
         let stores = self.0.borrow();
         let mut failures = stores.proven.list(filter, now);

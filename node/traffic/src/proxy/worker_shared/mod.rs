@@ -7,8 +7,8 @@
 pub(crate) mod plans;
 pub(crate) mod quic;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use cygnet_base::clock::utc;
@@ -18,6 +18,7 @@ use cygnet_base::time::Time;
 use self::quic::QuicShared;
 
 use crate::clients::ClientTable;
+use crate::failures::Store;
 use crate::proxy::disk::DirectoryId;
 use crate::proxy::disk::spool::SpoolSpace;
 use crate::proxy::limits::body_budget::BodyBudget;
@@ -106,6 +107,8 @@ pub(crate) struct WorkerShared {
     pub(crate) quic: Arc<QuicShared>,
     pub(crate) bounds: Bounds,
     pub(crate) counters: WorkerCounters,
+    /// The failures of a worker that has ended. The others of an old process may go on for days.
+    pub(crate) last_failures: OnceLock<[Store; 2]>,
     /// When the worker has to have stopped, in nanoseconds of the clock.
     deadline: AtomicU64,
 }
@@ -155,6 +158,7 @@ impl WorkerShared {
             quic,
             bounds,
             counters,
+            last_failures: OnceLock::new(),
             deadline,
         }
     }
