@@ -34,7 +34,7 @@ pub(crate) struct Idle {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
     Ordinary,
-    /// Its last response was a server error. Uvicorn and others then close without announcing it.
+    /// Its last response was a server error, or has refused a body. Uvicorn, gunicorn and others then close without announcing it.
     Suspect,
     /// It is left open to see whether the server closes it. The server has responded on another one meanwhile, so this one does
     /// not hold its only worker.

@@ -234,6 +234,7 @@ impl Transport for Http1Server {
             && response.keep_alive
             && timeout != Some(Duration::ZERO)
             && is_quiet(&mut self.stream, buffers);
+        let is_suspect = response.status >= 500 || (response.status >= 400 && tx.outgoing.received() > 0);
         let mut idle = Idle {
             stream: self.stream,
             scope: self.scope,
@@ -242,7 +243,7 @@ impl Transport for Http1Server {
             position,
             since: local.now,
             timeout,
-            standing: if response.status >= 500 { Standing::Suspect } else { Standing::Ordinary },
+            standing: if is_suspect { Standing::Suspect } else { Standing::Ordinary },
         };
         let requests = &mut local.requests;
         let plan = requests.plan();

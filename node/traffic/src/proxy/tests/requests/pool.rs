@@ -140,6 +140,18 @@ fn after_a_server_error_a_connection_serves_only_requests_that_can_be_retried() 
 }
 
 #[test]
+fn a_post_avoids_a_connection_on_which_a_body_was_refused() {
+    let (stand, [origin]) = running(|_| {});
+    stand.skip_probation();
+    let mut client = stand.client(POST);
+    let mut server = origin.accept();
+    server.serve(&OK.replace("200 OK", "401 Unauthorized"));
+    assert_eq!(client.message().status(), 401);
+    post_anew(&mut client, &origin);
+    server.expect_end();
+}
+
+#[test]
 fn an_unclean_connection_is_not_shared() {
     let upload = "POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 9\r\n\r\nhalf";
     let with_length = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n";
