@@ -137,6 +137,13 @@ impl PassiveCheck {
         self.failures.load(Ordering::Relaxed)
     }
 
+    /// Whether the series has had a failure, or a trial, in less than `time`.
+    pub(crate) fn has_failed_within(&self, time: Duration, now: Time) -> bool {
+        self.failures() > 0
+            && !time.is_zero()
+            && self.last_attempt.is_within(time.saturating_sub(Duration::from_nanos(1)), now)
+    }
+
     /// The cause of the latest failure, if there was any.
     #[must_use]
     pub fn last_failure(&self) -> RequestFailure {

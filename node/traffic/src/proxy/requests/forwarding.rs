@@ -326,10 +326,10 @@ impl Forwarding {
         }
         if tx.responder.has_begun() && !had_begun {
             self.on_response_head(tx, local);
-            let observation = if is_judged_by_body(tx) {
-                Observation::Head
-            } else {
-                Observation::Response(tx.responder.status)
+            let observation = match (is_judged_by_body(tx), tx.responder.is_open_ended) {
+                (true, true) => Observation::StreamHead,
+                (true, false) => Observation::Head,
+                (false, _) => Observation::Response(tx.responder.status),
             };
             if self.observe(tx, observation, local) == Some(Outcome::Denied) {
                 tx.outcome = Some(Outcome::Denied);
@@ -616,16 +616,20 @@ impl Forwarding {
         if may_be_idle_close && let Some(attempt) = &self.attempt {
             attempt.lease.server().set_keeps_connections(false);
         }
+        let lasted = local.now.since(tx.trace.connected.unwrap_or(local.now));
         if by != By::ServerDown
             && broken != Broken::Unprocessed
             && !may_be_idle_close
             && !tx.responder.has_begun()
         {
-            let failure =
-                if by == By::ServerTimeout { RequestFailure::Timeout } else { RequestFailure::Closed };
-            self.observe(tx, Observation::Failure(failure), local);
+            let observation = if by == By::ServerTimeout {
+                Observation::Failure(RequestFailure::Timeout)
+            } else {
+                Observation::Closed(lasted)
+            };
+            self.observe(tx, observation, local);
         } else if by == By::Server && is_judged_by_body(tx) {
-            self.observe(tx, Observation::BrokenBody, local);
+            self.observe(tx, Observation::BrokenBody(lasted), local);
         }
         let has_status = tx.responder.has_begun() || tx.responder.has_interim;
         let is_safe = broken == Broken::Unprocessed || broken == Broken::Closed && self.may_retry(tx);
@@ -751,8 +755,8 @@ impl Forwarding {
     }
 }
 
-/// Whether the passive check waits for the end of a response that has begun. A stream may end in any way, and an error is known
-/// by its status.
+/// Whether the passive check waits for the end of a response that has begun. A tunnel or a gRPC stream may end in any way, and an
+/// error is known by its status.
 fn is_judged_by_body(tx: &Transaction) -> bool {
-    tx.responder.has_begun() && !tx.responder.is_open_ended && tx.responder.status < 400
+    tx.responder.has_begun() && !tx.facts.is_grpc && (200..400).contains(&tx.responder.status)
 }

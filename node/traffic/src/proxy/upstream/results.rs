@@ -19,8 +19,12 @@ pub(crate) enum Observation {
     Response(u16),
     /// The head of a response whose body is awaited too.
     Head,
-    /// The connection has ended within that body.
-    BrokenBody,
+    /// The same for a body of unknown length, which may last for days.
+    StreamHead,
+    /// The connection of a request has ended after this time, before the head of a response.
+    Closed(Duration),
+    /// The same within its body.
+    BrokenBody(Duration),
     Success,
     Failure(RequestFailure),
     /// The client left after it had waited this long for a response.
@@ -42,6 +46,12 @@ pub(crate) fn record(
     let max_fails = service.max_fails(server);
     let counts_statuses = max_fails > 0 && service.counts_all_failures(server);
     let server = &server.state;
+    // A restart breaks all requests in progress at once. By default that is one failure, and costs no client its session.
+    let count_break = |lasted| {
+        if counts_statuses || !server.passive.has_failed_within(lasted, local.now) {
+            server.count_failure(RequestFailure::Closed, max_fails, local.now);
+        }
+    };
     match observation {
         Observation::Response(status) => {
             if counts_statuses && service.settings.fail_statuses.contains(&status) {
@@ -52,8 +62,20 @@ pub(crate) fn record(
             Some(Outcome::of_status(status))
         }
         Observation::Head => None,
-        Observation::BrokenBody => {
-            server.count_failure(RequestFailure::Closed, max_fails, local.now);
+        Observation::StreamHead => {
+            let has_just_failed = server.passive.has_failed_within(service.settings.fail_timeout, local.now);
+            if !has_just_failed || server.passive.streak(max_fails) == Streak::Ejected {
+                server.count_success();
+            }
+            None
+        }
+        Observation::Closed(lasted) => {
+            count_break(lasted);
+            lifecycle.last_attempt = Some(Outcome::NoResponse);
+            lifecycle.set_failed().then_some(Outcome::NoResponse)
+        }
+        Observation::BrokenBody(lasted) => {
+            count_break(lasted);
             None
         }
         Observation::Success => {

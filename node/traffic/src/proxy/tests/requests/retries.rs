@@ -135,12 +135,9 @@ fn a_retried_status_is_hidden_from_the_client_and_counts_against_its_server() {
 }
 
 #[test]
-fn responses_that_break_off_count_against_their_server_unless_they_are_streams() {
-    let cases = [
-        ("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n", Streak::Failing),
-        ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n", Streak::Clean),
-    ];
-    for (head, expected) in cases {
+fn responses_that_break_off_in_a_row_count_against_their_server() {
+    for framing in ["Content-Length: 9", "Transfer-Encoding: chunked"] {
+        let head = &format!("HTTP/1.1 200 OK\r\n{framing}\r\n\r\n");
         let (mut stand, [origin]) = balancer();
         stand.service().max_fails = 3;
         stand.apply();
@@ -153,10 +150,33 @@ fn responses_that_break_off_count_against_their_server_unless_they_are_streams()
             drop(server);
             client.expect_end();
         }
-        assert_eq!(streak(), expected);
+        assert_eq!(streak(), Streak::Failing);
         stand.warm(&origin);
         wait_for("the success", || streak() == Streak::Clean);
     }
+}
+
+#[test]
+fn a_restart_that_breaks_many_requests_is_one_failure() {
+    let (mut stand, [origin]) = balancer();
+    stand.service().max_fails = 3;
+    stand.service().counted_failures = cygnet_config::model::CountedFailures::Broken;
+    stand.apply();
+    let begin = |head: &str| {
+        let client = stand.client(POST);
+        let mut server = origin.accept();
+        server.serve(head);
+        (client, server)
+    };
+    let heads = ["", "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n"].repeat(3);
+    let (clients, servers): (Vec<Peer>, Vec<Peer>) = heads.into_iter().map(begin).unzip();
+    drop(servers);
+    for mut client in clients {
+        if client.head().status() == 200 {
+            client.expect_end();
+        }
+    }
+    assert_eq!(stand.workers.plan().services[0].servers[0].state.passive.streak(2), Streak::Short);
 }
 
 #[test]
