@@ -152,11 +152,10 @@ fn waives_login(rule: &Rule, restriction: &Rule) -> bool {
 /// Whether a rule was written for a limit or a header, and so not to let anybody in.
 fn is_accident(rule: &Rule, restriction: &Rule) -> bool {
     let says_who = rule.basic_auth.is_some() || rule.auth.is_some() || names_clients(rule);
-    let is_everywhere = !rule.when.has_path() && rule.when.host.is_empty();
     rule.modifies()
         && !rule.has_action()
         && !says_who
-        && (!restriction.unless_clients.is_empty() || (restriction.requires_login() && is_everywhere))
+        && (!restriction.unless_clients.is_empty() || restriction.requires_login())
 }
 
 /// Whether `narrow` compares everything that `wide` does, apart from the path.

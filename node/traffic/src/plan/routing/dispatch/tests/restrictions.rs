@@ -110,13 +110,15 @@ fn an_exception_holds_for_the_rewritten_path_and_unless_opens_a_named_target() {
 }
 
 #[test]
-fn a_limit_lifts_no_list_of_clients_and_only_false_lifts_a_login_elsewhere() {
+fn a_limit_lifts_no_list_of_clients_and_no_login() {
     with_rules(&[
         "path = '/admin/login', request_rate = '9/1m'",
         "path = '/admin', unless_clients = 'office', respond = 403",
     ])
     .expect(&[("GET /admin/login", "403")]);
     with_rules(&["method = 'POST', max_body = 9", "basic_auth = '/missing'"]).expect(&[("POST /", "503")]);
+    with_rules(&["path = '/admin/upload', max_body = 9", "path = '/admin', basic_auth = '/missing'"])
+        .expect(&[("POST /admin/upload", "503")]);
     let styles = "path_ends = '.css', basic_auth = false";
     with_rules(&[styles, "path = '/admin', basic_auth = '/missing'"])
         .expect(&[("GET /admin/a.css", "www.test")]);
