@@ -19,7 +19,6 @@ use cygnet_daemon::shared::view::UPGRADE_TIME;
 use cygnet_daemon::types::facts::{Facts, MemberFacts};
 use cygnet_daemon::types::report::Phase;
 use cygnet_daemon::types::switchover::{SwitchOver, SwitchedOver};
-use cygnet_daemon::types::upgrade::TAKING_OVER;
 use plan::Plan;
 
 /// How often to check whether an upgrade has ended.
@@ -146,7 +145,7 @@ pub(super) fn post_after_upgrade<T: DeserializeOwned>(
     let deadline = Instant::now() + UPGRADE_TIME;
     loop {
         match session.client.post(path, request) {
-            Err(refusal) if refusal.error.ends_with(TAKING_OVER) && Instant::now() < deadline => {
+            Err(refusal) if refusal.upgrading && Instant::now() < deadline => {
                 std::thread::sleep(POLL_INTERVAL)
             }
             result => return result,

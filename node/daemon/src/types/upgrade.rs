@@ -5,9 +5,6 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// The refusal of a request that a process gets while it hands over. Nothing was changed.
-pub const TAKING_OVER: &str = "a new program is taking over";
-
 /// A program that runs as this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Program {

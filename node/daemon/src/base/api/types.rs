@@ -66,11 +66,14 @@ pub struct ApiError {
     /// The problems of the configuration, for [`ErrorCode::Invalid`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
+    /// The process is handing over to a new one, which will take the same request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub upgrading: bool,
 }
 
 impl ApiError {
     pub fn new(code: ErrorCode, error: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { error: error.into(), remedy: remedy.into(), code, problems: Vec::new() }
+        Self { error: error.into(), remedy: remedy.into(), code, problems: Vec::new(), upgrading: false }
     }
 
     /// Creates the error for a configuration with problems.

@@ -14,7 +14,6 @@ use super::successor::SUCCESSOR;
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::features::old_processes::OldProcesses;
-use crate::types::upgrade::TAKING_OVER;
 
 /// How this process was started.
 #[derive(Clone, Debug)]
@@ -82,8 +81,12 @@ impl UpgradeState {
 
     /// Refuses a command that moves addresses while this process is about to hand them over.
     pub(crate) fn check_idle(&self) -> ApiResult<()> {
-        let refused = || ApiError::new(ErrorCode::Refused, TAKING_OVER, "try again in a moment");
-        if self.is_busy() { Err(refused()) } else { Ok(()) }
+        if !self.is_busy() {
+            return Ok(());
+        }
+        let refusal =
+            ApiError::new(ErrorCode::Refused, "a new program is taking over", "try again in a moment");
+        Err(ApiError { upgrading: true, ..refusal })
     }
 
     /// Delays upgrades until the result is dropped. A command that waits for a hook would otherwise lose its response.
