@@ -7,6 +7,7 @@ mod next_start;
 pub(super) mod own_files;
 pub(super) mod review;
 mod schema;
+pub(super) mod served;
 pub(super) mod shared_files;
 mod supervision;
 mod update;

@@ -5,6 +5,7 @@ use cygnet_base::events::ConditionKind;
 
 use super::config::own_files::{has_cluster_file, reload_local_files};
 use super::config::review;
+use super::config::served::Served;
 use super::exit::{CommandResult, Exit, Stop};
 use super::output::printable;
 use super::upgrade::UpgradeArgs;
@@ -41,6 +42,7 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult
             upgrade::run(&UpgradeArgs::default(), session)?;
         }
     }
+    let served = Served::now(session)?;
     let mut reloaded: Reloaded =
         session.client.post("/v1/reload", &Reload { author: session.author.to_owned() })?;
     compat::add_findings(&mut reloaded.difference);
@@ -49,6 +51,9 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult
     }
     let mut errors = reload_local_files(ReloadFiles::default(), session)?;
     errors.extend(empty_files(&reloaded.difference.findings));
+    if reloaded.difference.changed {
+        errors.extend(served.lost(session)?);
+    }
     report_unapplied(&errors, session)
 }
 

@@ -23,6 +23,7 @@ use cygnet_daemon::types::configuration::{
 use super::super::exit::{CommandResult, Exit, Stop};
 use super::super::output::printable;
 use super::super::{Session, compat, reload};
+use super::served::Served;
 use super::{describe_pending_confirmation, own_files, review, shared_files, supervision};
 
 /// Default of `--wait`. A node applies a version within milliseconds, and a starting node within
@@ -165,10 +166,14 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> CommandResul
         force: options.force,
     };
     let working = options.working_services(&difference, session)?;
+    let served = (difference.changed && !options.force).then(|| Served::now(session)).transpose()?;
     let applied: Applied = session.client.post("/v1/config/apply", &change)?;
     let mut errors: Vec<String> = reload::empty_files(&applied.findings).collect();
     finish(applied, &difference, working, options, session)?;
     errors.extend(own_files::reload_local_files(ReloadFiles { all_nodes: true }, session)?);
+    if let Some(served) = served {
+        errors.extend(served.lost(session)?);
+    }
     reload::report_unapplied(&errors, session)
 }
 

@@ -135,6 +135,64 @@ fn dead_servers_are_replaced_without_force() {
 }
 
 #[test]
+fn any_number_of_failed_servers_is_removed_without_force() {
+    let mut user = User::ordinary();
+    let app = server("app");
+    user.serve(&with_servers(&user, &format!("servers = ['{app}', '127.0.0.1:1', '127.0.0.1:2']")));
+    user.write("site.toml", &user.site(app));
+    until("the checks to find the failed servers", || user.cygnet("config apply --yes").ok());
+}
+
+#[test]
+fn a_rule_or_a_login_that_leads_all_requests_to_dead_servers_is_refused() {
+    let mut user = User::ordinary();
+    let (_bound, dead) = closed_port();
+    let site = user.site(server("app"));
+    user.serve(&site);
+    let other =
+        format!("[[service]]\nname = 'other'\nservers = ['{dead}']\nhttp = {{ balance = 'request' }}\n");
+    for way in
+        ["rule = [{ path = '/', service = 'other' }]", "http.auth = { service = 'other', path = '/a' }"]
+    {
+        user.write("site.toml", &format!("{site}{way}\n{other}"));
+        assert_fails(&user.cygnet("config apply --yes"), 6, &["would leave no server"]);
+    }
+}
+
+#[test]
+fn a_password_file_is_no_response() {
+    let mut user = User::ordinary();
+    user.write("staff", PASSWORDS);
+    let file = user.path("staff").display().to_string();
+    let site =
+        user.site(server("app")) + &format!("policy = [{{ path = '/staff', basic_auth = '{file}' }}]\n");
+    user.serve(&site);
+    for way in [
+        format!("rule = [{{ path = '/s', respond = 200, file = '{file}' }}]"),
+        format!("http.pages = {{ 503 = '{file}' }}"),
+    ] {
+        user.write("site.toml", &format!("{site}{way}\n"));
+        assert_fails(&user.cygnet("config apply --yes --force"), 1, &["as a response"]);
+    }
+}
+
+#[test]
+fn a_change_after_which_a_site_cannot_be_served_does_not_succeed() {
+    let mut user = User::ordinary();
+    let site = user.site(server("app"));
+    user.serve(&site);
+    assert!(user.run("mkdir empty").ok());
+    let edited = format!("{site}rule = [{{ files = '{}' }}]\n", user.path("empty").display());
+    for command in ["config apply --yes", "reload"] {
+        user.write("site.toml", &edited);
+        assert_fails(&user.cygnet(command), 3, &["since this change", "cannot serve"]);
+        user.write("site.toml", &site);
+        assert!(user.cygnet(command).ok());
+        serves(&user, "app");
+    }
+}
+
+#[test]
 fn no_command_succeeds_while_a_local_password_file_is_empty() {
     let mut user = User::ordinary();
     user.write("staff", PASSWORDS);

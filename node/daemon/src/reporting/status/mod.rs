@@ -96,6 +96,12 @@ impl Status {
     /// Lists the services that each node cannot serve, with the reason. Shown after a change.
     #[must_use]
     pub fn unable(&self) -> Vec<String> {
+        self.unable_by_service().into_iter().map(|(_, line)| line).collect()
+    }
+
+    /// The same lines, each after the name of its service.
+    #[must_use]
+    pub fn unable_by_service(&self) -> Vec<(String, String)> {
         services::unable(&self.facts)
     }
 }

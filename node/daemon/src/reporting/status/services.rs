@@ -438,9 +438,11 @@ fn check_peer_files(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     }
 }
 
-/// Lists the services that each node cannot serve, this node first.
-pub(crate) fn unable(facts: &Facts) -> Vec<String> {
-    let line = |node: &str, service: &str, why: &str| format!("{node} cannot serve {service}: {why}");
+/// Lists the services that each node cannot serve, this node first. Each has its name, and a line that says so.
+pub(crate) fn unable(facts: &Facts) -> Vec<(String, String)> {
+    let line = |node: &str, service: &str, why: &str| {
+        (service.to_owned(), format!("{node} cannot serve {service}: {why}"))
+    };
     let here = facts.services.iter().flat_map(|service| {
         // A service that is available as a whole may still lack some of its addresses.
         let whole = service.unable.iter().map(Obstacle::as_str);

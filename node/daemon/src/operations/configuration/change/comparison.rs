@@ -1,5 +1,7 @@
 //! The findings that the running and the new configuration alone show. Pure.
 
+use std::collections::HashSet;
+
 use cygnet_base::names::FirstNames;
 use cygnet_config::finding::{Cause, Finding};
 use cygnet_config::losses::{is_second_file, losses};
@@ -8,14 +10,25 @@ use cygnet_config::removal::{excessive, renamed_sites, resets};
 
 use super::Change;
 use crate::types::configuration::ConfigDiff;
+use crate::types::facts::ServiceFacts;
 
 /// Maximum number of losses in a sentence.
 const LOSSES_SHOWN: usize = 20;
 
 /// The difference without its changes and findings, and those findings.
-pub(super) fn compare(change: &Change) -> (ConfigDiff, Vec<Finding>) {
+/// `services` gives the present state, which is needed only if the change removes much.
+pub(super) fn compare(
+    change: &Change,
+    services: impl FnOnce() -> Vec<ServiceFacts>,
+) -> (ConfigDiff, Vec<Finding>) {
     let Change { old, new, version, .. } = change;
-    let (difference, mut findings) = harm(old, new);
+    let (mut difference, mut findings) = harm(old, new);
+    if !difference.excessive.is_empty()
+        && excessive(&without_failed_servers(old, &services()), new).is_empty()
+    {
+        difference.excessive.clear();
+        findings.retain(|finding| finding.cause != Cause::RemovesMost);
+    }
     if !difference.losses.is_empty() {
         let mut lost: Vec<String> = difference.losses.iter().take(LOSSES_SHOWN).cloned().collect();
         if let Some(more @ 1..) = difference.losses.len().checked_sub(LOSSES_SHOWN) {
@@ -29,6 +42,17 @@ pub(super) fn compare(change: &Change) -> (ConfigDiff, Vec<Finding>) {
         ));
     }
     (ConfigDiff { version: *version, changed: change.is_changed, ..difference }, findings)
+}
+
+/// To remove failed servers is a repair, however many they are.
+fn without_failed_servers(config: &ClusterConfig, facts: &[ServiceFacts]) -> ClusterConfig {
+    let failed: HashSet<(&String, &String)> =
+        facts.iter().flat_map(|it| it.servers_failed.iter().map(move |server| (&it.name, server))).collect();
+    let mut config = config.clone();
+    for service in &mut config.services {
+        service.servers.retain(|server| !failed.contains(&(&service.name, &server.name)));
+    }
+    config
 }
 
 fn harm(old: &ClusterConfig, new: &ClusterConfig) -> (ConfigDiff, Vec<Finding>) {

@@ -1,6 +1,6 @@
 //! Finds the clients that a change leads to another service, as in a switch from blue to green. Pure.
 
-use cygnet_config::model::{Conditions, Service};
+use cygnet_config::model::{Conditions, Listed, Service};
 
 /// The clients or requests that one rule or route takes.
 #[derive(PartialEq)]
@@ -25,7 +25,9 @@ fn ways(service: &Service) -> Vec<(Selector<'_>, &str)> {
         ways.push((selector, route.service.as_str()));
     }
     for rule in service.rules.iter().filter(|rule| rule.forwards() && !rule.on_demand) {
-        let takes_all = rule.when == Conditions::default() && rule.unless.is_empty();
+        let below_root = Conditions { path: vec![Listed::Value("/".to_owned())], ..Conditions::default() };
+        let takes_all =
+            (rule.when == Conditions::default() || rule.when == below_root) && rule.unless.is_empty();
         let selector = if takes_all { Selector::Rest } else { Selector::Requests(&rule.when) };
         ways.push((selector, rule.service.as_deref().unwrap_or(&service.name)));
     }
@@ -33,14 +35,23 @@ fn ways(service: &Service) -> Vec<(Selector<'_>, &str)> {
     ways
 }
 
+fn login_service(service: &Service) -> Option<&str> {
+    Some(&service.http.as_ref()?.auth.as_ref()?.service)
+}
+
 /// The names of the former and of the new target, for each selector that both versions of a service have.
 pub(super) fn between<'s>(old: &'s Service, new: &'s Service) -> Vec<(&'s str, &'s str)> {
-    if old.rules == new.rules && old.routes == new.routes {
+    if old.rules == new.rules && old.routes == new.routes && login_service(old) == login_service(new) {
         return Vec::new();
     }
     let before = ways(old);
     let after = ways(new);
     let mut diversions = Vec::new();
+    // No request passes without the login service.
+    if let Some(to) = login_service(new).filter(|to| login_service(old) != Some(*to)) {
+        let of_rest = before.iter().find(|(selector, _)| *selector == Selector::Rest).map(|(_, from)| *from);
+        diversions.extend(login_service(old).or(of_rest).map(|from| (from, to)));
+    }
     for (position, (selector, to)) in after.iter().enumerate() {
         let is_shadowed = after[..position].iter().any(|(earlier, _)| earlier == selector);
         let former = before.iter().find(|(same, _)| same == selector);

@@ -66,6 +66,7 @@ fn of_text(config: &ClusterConfig, paths: &RealPaths) -> Vec<Finding> {
     let lists = Lists::new(&config.acls, None);
     let mut state = RuleState::default();
     let mut found = of_secrets(config, paths);
+    found.extend(secrets::as_pages(config));
     found.extend(config.acls.iter().flat_map(leaks::findings));
     for service in &config.services {
         found.extend(lint::find(service, &mut state.resources(service, &lists, &|_| None)));

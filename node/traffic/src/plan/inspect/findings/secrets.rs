@@ -1,10 +1,10 @@
-//! Finds the private keys and password files that a rule with `files` serves.
+//! Finds the private keys and password files that a rule with `files` serves, or that are named as a page.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use cygnet_config::finding::{Cause, Finding};
-use cygnet_config::model::{ClusterConfig, Listed, Policy, Rule, Service, SharedFile};
+use cygnet_config::model::{ClusterConfig, HttpFile, Listed, Policy, Rule, Service, SharedFile};
 use cygnet_config::{Place, policy_line};
 use percent_encoding::percent_decode_str;
 
@@ -47,6 +47,23 @@ fn secrets(config: &ClusterConfig) -> BTreeSet<PathBuf> {
     local
         .map(|path| if directories.contains(path) { path.join(KEY_IN_DIRECTORY) } else { path.to_owned() })
         .collect()
+}
+
+/// The findings for the secrets that are the `file` of a rule, or one of `pages`.
+pub(super) fn as_pages(config: &ClusterConfig) -> Vec<Finding> {
+    let secrets: BTreeSet<&Path> = config.private_files().collect();
+    let mut found = Vec::new();
+    for service in &config.services {
+        for (key, kind, path) in service.http_files() {
+            if kind == HttpFile::Page && secrets.contains(path) {
+                let file = path.display().to_string();
+                let what = format!("clients get the keys or passwords in {file} as a response");
+                let place = Place::service(service).key(&key).about(&file);
+                found.push(place.finding(Cause::ServedSecret, what, "name another file there"));
+            }
+        }
+    }
+    found
 }
 
 /// A secret in one of the directories of a rule.
