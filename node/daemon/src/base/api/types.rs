@@ -83,7 +83,7 @@ impl ApiError {
             1 => "the configuration has a problem".to_owned(),
             count => format!("the configuration has {count} problems"),
         };
-        Self { error, remedy: String::new(), code: ErrorCode::Invalid, problems }
+        Self { problems, ..Self::new(ErrorCode::Invalid, error, String::new()) }
     }
 }
 
