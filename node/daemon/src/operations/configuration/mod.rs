@@ -52,7 +52,7 @@ use crate::shared::peer::Peers;
 use crate::shared::tasks::Tasks;
 use crate::types::attachments::Attachments;
 use crate::types::configuration::{Applied, ApplyConfig, ConfigText, ConfigVersion, Depth, Sources};
-use crate::types::facts::{FactSource, Facts};
+use crate::types::facts::{FactSource, Facts, ServiceFacts};
 
 #[derive(Clone)]
 pub(crate) struct ConfigManager {
@@ -74,6 +74,10 @@ pub(crate) struct ConfigManager {
 impl ConfigApi for ConfigManager {
     fn facts(&self) -> Facts {
         self.status.node_facts()
+    }
+
+    fn services(&self) -> Vec<ServiceFacts> {
+        self.status.facts().services
     }
 
     fn node_config(&self) -> Arc<NodeConfig> {

@@ -25,7 +25,7 @@ use crate::types::configuration::{
     Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigEntry, ConfigHistory, ConfigText,
     ConfigVersion, ConfirmConfig, Depth, NodeApplied, RollBack, Scope, Sources,
 };
-use crate::types::facts::Facts;
+use crate::types::facts::{Facts, ServiceFacts};
 
 /// How long a comparison waits for the latest version before it reports that nothing differs.
 const DIFF_REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,6 +34,11 @@ const DIFF_REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 pub trait ConfigApi: Send + Sync + 'static {
     /// The current status, with the version that each node runs.
     fn facts(&self) -> Facts;
+
+    /// The status of the services, which [`Self::facts`] may leave out because it is costly.
+    fn services(&self) -> Vec<ServiceFacts> {
+        self.facts().services
+    }
 
     /// The file of this node, against which a cluster configuration is checked.
     fn node_config(&self) -> Arc<NodeConfig>;

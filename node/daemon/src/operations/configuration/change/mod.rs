@@ -82,7 +82,7 @@ pub(crate) struct Review {
 /// Runs the tests of a change, up to `depth`.
 pub(crate) async fn review<A: ConfigApi>(api: &A, change: &Change, depth: Depth) -> ApiResult<Review> {
     let Change { config, old, new, .. } = change;
-    let (mut difference, mut findings) = comparison::compare(change, || api.facts().services);
+    let (mut difference, mut findings) = comparison::compare(change, || api.services());
     // A start prints no changes, and they have each field of each new site and server.
     if !matches!(change.origin, Origin::Start | Origin::FirstStart) {
         difference.changes = diff(old, new);
