@@ -231,23 +231,20 @@ fn each_restart_that_loses_a_record_repeats_its_alert_at_most_once() {
 
 #[test]
 fn a_process_that_resumes_after_a_failed_upgrade_does_not_repeat_a_running_hook() {
-    let ((), marks) = coverage::record(|| {
-        for ms in (3400..4400).step_by(200) {
-            check(&[], |pair, _| {
-                // After a failure, node 2 draws a ticket for its next event, so node 1 would have the turn.
-                let now = pair.0.now;
-                pair.alerts().surroundings.set_reach(2, Reach::TimesOut, now);
-                pair.warn(2, "earlier");
-                pair.run(4000)?;
-                let failure = Some(UpgradeFailure::Crashes);
-                pair.0.upgrade(1, Upgrade { opens: Duration::from_millis(ms), failure, ..Upgrade::USUAL });
-                pair.run(600)?;
-                pair.warn(2, "later");
-                pair.run(15_000)
-            });
-        }
-    });
-    assert!(marks.contains("hooks: a node runs a hook as its link returns"));
+    for ms in (3400..4400).step_by(200) {
+        check(&[], |pair, _| {
+            // After a failure, node 2 draws a ticket for its next event, so node 1 would have the turn.
+            let now = pair.0.now;
+            pair.alerts().surroundings.set_reach(2, Reach::TimesOut, now);
+            pair.warn(2, "earlier");
+            pair.run(4000)?;
+            let failure = Some(UpgradeFailure::Crashes);
+            pair.0.upgrade(1, Upgrade { opens: Duration::from_millis(ms), failure, ..Upgrade::USUAL });
+            pair.run(600)?;
+            pair.warn(2, "later");
+            pair.run(15_000)
+        });
+    }
 }
 
 #[test]

@@ -51,7 +51,7 @@ fn races_of_alerts() {
         (4_190_003, "alerts: a condition is interrupted before its alert"),
         (4_200_005, "alerts: the history contradicts the counter"),
         (4_200_015, "alerts: two nodes have counted apart"),
-        (7_310_124, "alerts: two nodes have counted apart"),
+        (9_200_352, "alerts: two nodes have counted apart"),
         (4_190_097, "alerts: a condition is known only by its key"),
     ];
     assert_reached(None, &races);
@@ -66,10 +66,10 @@ fn races_of_hooks() {
         (4_200_024, "hooks: a commit precedes the stored events of its process"),
         (1_207_599, "hooks: a node returns from a crash with its old claims"),
         (1_407_217, "hooks: an upgrade cuts off the node that may have the turn"),
-        (1_600_916, "hooks: a stopped node returns while an event waits"),
+        (9_200_048, "hooks: a stopped node returns while an event waits"),
+        (9_200_849, "hooks: a node runs a hook as its link returns"),
         (2_103_506, "hooks: a node stops with roles from before an upgrade"),
         (2_401_520, "hooks: an event was committed before its hook began"),
-        (4_200_024, "hooks: an event is committed after later ones"),
         (9_400_681, "hooks: an upgrade precedes the first role after a restart"),
     ];
     assert_reached(None, &races);
@@ -92,7 +92,7 @@ fn races_of_certificates() {
         (3_107_612, "acme: a merge drops an open order"),
         (3_201_319, "acme: a merge drops an open order"),
         (4_000_022, "acme: a merge drops an open order"),
-        (3_101_872, "acme: a node whose clock is ahead downloads"),
+        (9_200_008, "acme: a node whose clock is ahead downloads"),
     ];
     assert_reached(None, &races);
 }

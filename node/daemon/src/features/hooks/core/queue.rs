@@ -345,9 +345,6 @@ impl Queue {
             committed_at: now,
             ticket,
         };
-        coverage::mark_if("hooks: an event is committed after later ones", || {
-            self.waiting.range(at..).any(|later| later.number.is_some())
-        });
         self.waiting.insert(at, waiting);
         self.sort_from(at);
         self.evict_excess();

@@ -193,3 +193,22 @@ fn a_server_that_both_nodes_find_down_is_reported_once() {
     assert!(!put(1, 6, "active", "server s1"));
     assert!(!put(2, 100, "server-up", "server s1 (10.0.0.1:80) is up again"), "much later");
 }
+
+#[test]
+fn the_events_of_an_earlier_process_keep_the_order_of_the_log() {
+    let (own, earlier, peer) = ((1, 8), (1, 7), (2, 1));
+    let event = |sequence| Event {
+        sequence,
+        severity: Severity::Alert,
+        kind: "service-down".to_owned(),
+        ..synthetic_event("service web".to_owned(), Role::Down, 0)
+    };
+    let mut queue = Queue::new(&config("h", "events = ['service-down']").hooks[0], 0, 0);
+    queue.push(earlier, &event(3), Time::ZERO);
+    for (number, (node, life)) in [(1, peer), (2, earlier)] {
+        let committed = Remembered { number, node, life, event: event(number) };
+        queue.agreed(own, (&committed, Duration::ZERO), false, Time::ZERO);
+    }
+    let order: Vec<u64> = queue.waiting().map(|waiting| waiting.event.sequence).collect();
+    assert_eq!(order, [1, 2, 3]);
+}
