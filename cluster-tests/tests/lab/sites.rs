@@ -133,7 +133,8 @@ fn sites_share_their_ports_and_keep_their_own_certificates() -> Result<()> {
                  tls.certificate = '@/{name}.pem'\n{more}\n"
             )
         };
-        let staff = "tls.client_authorities = '@/anna.pem'\nhttp.request_headers = { X-Subject = '{client_subject}' }";
+        let staff = "tls.client_authorities = '@/anna.pem'\ntls.client_required = false\n\
+                     http.request_headers = { X-Subject = '{client_subject}' }";
         let sites = [
             site("www.test", 8001, "http.protect = true"),
             site("shop.test", 8002, ""),

@@ -104,6 +104,7 @@ fn a_source_that_is_the_virtual_address_is_refused() -> Result<()> {
         }
         // Before anything runs, with the two files alone.
         let files = [config_file("lb2"), config_file("cluster")];
+        std::fs::write(&files[1], &text)?;
         let output = nodes[1].command(&["config", "check", &files[0], &files[1]])?;
         let said =
             format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
