@@ -31,6 +31,7 @@ fn backups_during_a_stream_of_changes_restore_to_committed_versions() {
     let text =
         |version: u64| service.replace("[[service.server]]", &format!("max = {version}\n[[service.server]]"));
     lb1.force_apply(&text(1));
+    until("the first version on lb2", || lb2.cygnet(&["config", "show"]).out == text(1));
     let folder = tempfile::tempdir().unwrap();
     let file = |number: usize| format!("{}/{number}", folder.path().display());
     let count = during(
