@@ -88,3 +88,25 @@ fn a_backup_is_private_and_a_refused_restore_changes_nothing() {
     assert_eq!(user.run("cat clients clients.restored").out, "0.0.0.0/0\n127.0.0.0/8\n");
     assert_eq!(fs::read(user.state("node/authority.key")).unwrap(), key);
 }
+
+#[test]
+fn only_a_file_with_an_edit_that_does_not_run_is_set_aside() {
+    let mut user = User::ordinary();
+    user.write("clients", "127.0.0.0/8\n");
+    let text = site(&user, "v1").replace("file:", "shared:");
+    user.serve(&text);
+    for (name, edited) in
+        [("commented", format!("# A comment.\n{text}")), ("edited", text.replace("v1", "v2"))]
+    {
+        user.write("site.toml", &edited);
+        assert!(user.cygnet(&format!("backup {name}")).ok());
+    }
+    for name in ["commented", "edited"] {
+        lose_machine(&mut user);
+        assert!(user.cygnet(&format!("restore {name}")).ok());
+        assert_eq!(user.path("site.toml.saved").exists(), name == "edited");
+        assert_eq!(fs::read_to_string(user.path("clients")).unwrap(), "127.0.0.0/8\n");
+        user.start("cygnet run site.toml");
+        assert_eq!(user.get().unwrap().trim(), "v1");
+    }
+}

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use cygnet_config::model::NodeConfig;
+use cygnet_config::shared_files::digests;
 use cygnet_ha::state::Configuration;
 
 use crate::operations::configuration::guard::{loaded_files, needed_files};
@@ -115,6 +116,7 @@ impl Files {
             let file = if copy.is_committed { file } else { file.with_added_extension(SET_ASIDE) };
             self.contents.insert(file, Base64(content));
         }
+        self.contents.extend(copy.unedited.into_iter().map(|(file, content)| (file, Base64(content))));
         if !copy.is_committed {
             let file = if path.is_dir() { path.join(MAIN_FILE) } else { path.to_owned() };
             self.contents.insert(file, Base64(committed.into()));
@@ -126,6 +128,8 @@ impl Files {
 #[derive(Default)]
 struct WorkingCopy {
     files: Vec<(PathBuf, Vec<u8>)>,
+    /// The shared files that have their committed content, and are not in `files`.
+    unedited: Vec<(PathBuf, Vec<u8>)>,
     is_committed: bool,
 }
 
@@ -134,12 +138,19 @@ impl WorkingCopy {
         let directory = source.directory();
         let parts =
             source.parts.iter().map(|part| (directory.join(&part.name), part.text.clone().into_bytes()));
-        let mut files: Vec<_> = parts.collect();
-        let Ok(mut config) = source.config_text() else { return Self { files, is_committed: false } };
+        let mut copy = Self { files: parts.collect(), ..Self::default() };
+        let Ok(mut config) = source.config_text() else { return copy };
+        let Some(cluster) = parsed::peek(committed) else { return copy };
+        let committed_digests = digests(&cluster);
         let is_readable = sources::attach(&mut config, &directory, committed).errors.is_empty();
-        files.extend(config.sources.iter().filter_map(|(name, shared)| {
-            Some((directory.join(name), config.files.0.get(&shared.digest)?.clone()))
-        }));
-        Self { files, is_committed: is_readable && config.text == committed }
+        for (name, shared) in &config.sources {
+            let Some(content) = config.files.0.get(&shared.digest) else { continue };
+            let is_unedited = committed_digests.get(name.as_str()) == Some(&shared.digest.as_str());
+            let list = if is_unedited { &mut copy.unedited } else { &mut copy.files };
+            list.push((directory.join(name), content.clone()));
+        }
+        // The text of a directory differs from that of its only file, although both mean the same.
+        copy.is_committed = is_readable && parsed::peek(&config.text).is_some_and(|own| own == cluster);
+        copy
     }
 }
