@@ -1,6 +1,6 @@
 //! The last failures of each client, for `cygnet why`.
 //!
-//! Each worker has its own [`Store`], and only a failure touches it. Repeats of one cause share an entry, which has the
+//! Each worker has its own `Store`, and only a failure touches it. Repeats of one cause share an entry, which has the
 //! latest request. A client or network that has used its share replaces its own oldest entry, and so displaces no other.
 
 use std::cmp::Reverse;

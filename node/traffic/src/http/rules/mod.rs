@@ -5,7 +5,7 @@
 //!
 //! 1. the service's access list, request rate and `refuse_trace`;
 //! 2. the first rule that matches, which must be the same for all readings of the [`path`];
-//! 3. the policies and the [`restrictions`] of other rules that match a path that the request [reaches](reach), and the
+//! 3. the policies and the restrictions of other rules that match a path that the request reaches, and the
 //!    clients that they admit;
 //! 4. the rule's request rate, and the client certificates, the access list and request rate of the service that it names;
 //! 5. the request rates of the policies, which may delay the request;

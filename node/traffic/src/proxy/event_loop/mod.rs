@@ -269,7 +269,7 @@ impl EventLoop {
             self.connections.signal(exchange, Signal::Ready(ready), &mut self.local);
         } else {
             self.local.with_buffers(|buffers, local| {
-                local.requests.pool.on_event(key, ready, buffers, &mut local.disk, local.now)
+                local.requests.pool.on_event(key, ready, buffers, &mut local.disk, local.now);
             });
         }
     }

@@ -157,7 +157,7 @@ fn describe(item: Item, plan: &Plan, connections: &Connections) -> Option<(Key, 
             };
             (Some(site), None)
         }
-        None => (Some(&**service), Target::of(service, tcp.and_then(|tcp| tcp.server_position()), plan)),
+        None => (Some(&**service), Target::of(service, tcp.and_then(Connection::server_position), plan)),
     };
     let name = |service: &ServicePlan| Some(plan.version_of(service)?.name.to_string());
     let admitted = Admitted {
