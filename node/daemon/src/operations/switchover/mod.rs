@@ -91,6 +91,8 @@ impl SwitchoverApi for Switchover {
 
     async fn switch_over(&self, request: SwitchOver) -> ApiResult<SwitchedOver> {
         let _postponed = self.upgrade.postpone();
+        // Also before the tests: they end with the hand-over, and the process would exit without a response.
+        self.upgrade.check_idle()?;
         self.probes.test_move_paths().await;
         self.upgrade.check_idle()?;
         let vips = self.node.vips.as_ref().ok_or_else(on_a_witness)?;
