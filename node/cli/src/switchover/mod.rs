@@ -146,7 +146,7 @@ pub(super) fn post_after_upgrade<T: DeserializeOwned>(
     loop {
         match session.client.post(path, request) {
             Err(refusal) if refusal.upgrading && Instant::now() < deadline => {
-                std::thread::sleep(POLL_INTERVAL)
+                std::thread::sleep(POLL_INTERVAL);
             }
             result => return result,
         }

@@ -7,7 +7,7 @@ use crate::model::ClusterConfig;
 use crate::text::problem::{CLUSTER_FILE, PROBLEMS_MAX, Problem};
 use crate::values::quoted;
 
-/// The [`findings`] as problems with their lines.
+/// The `findings` as problems with their lines.
 #[must_use]
 pub fn mistyped_addresses(cluster: &ClusterConfig, text: &str, file: &str) -> Vec<Problem> {
     let mut problems: Vec<Problem> =
