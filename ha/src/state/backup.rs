@@ -7,7 +7,7 @@ use super::{Clients, CreateToken, MemberRecord, Refusal, State, TicketKeyring};
 impl State {
     /// The state without what belongs to one log or to the moment.
     ///
-    /// Ticket keys would let whoever gets the backup decrypt recorded sessions, and a token could be used a second time.
+    /// With ticket keys, a thief of the backup could decrypt recorded sessions, and a token could be used a second time.
     #[must_use]
     pub fn for_backup(mut self) -> Self {
         self.index = 0;

@@ -289,7 +289,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Values: `true` or `false`.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
-    /// Rules and servers then get `//admin` as `/admin`. Otherwise such a site responds with status 400.
+    /// Rules and servers then get `//admin` as `/admin`. Otherwise the status is 400 if a rule restricts `/admin`.
     ///
     ///     merge_slashes = true
     merge_slashes = boolean, inheritable: true;

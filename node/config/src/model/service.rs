@@ -407,7 +407,7 @@ impl Service {
 pub enum CountedFailures {
     /// Also failed connects, and the statuses in `fail_statuses`. A file asks for this with one of the two keys.
     All,
-    /// Only requests that a server has accepted, and has left without a response. Any client may provoke a status, and
+    /// Only requests that a server has accepted, and has not answered in full. Any client may provoke a status, and
     /// the refusals of a quick restart must not cost bound clients their sessions.
     Broken,
 }

@@ -18,7 +18,7 @@ pub struct TakeBackup {
 #[derive(Serialize, Deserialize)]
 pub struct BackupTaken {
     pub backup: Backup,
-    /// What belongs into the backup, and is missing.
+    /// The parts that the backup lacks.
     pub warnings: Vec<String>,
     /// The programs and directories that the configuration needs, and that no backup has.
     pub not_included: Vec<PathBuf>,

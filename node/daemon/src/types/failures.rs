@@ -17,7 +17,7 @@ pub struct FailuresQuery {
     pub service: Option<String>,
 }
 
-/// What the nodes know about the clients of a query. Without a client, it has only their failures.
+/// The nodes' facts about the clients of a query. Without a client, it has only their failures.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClientReport {
     /// The network whose failures are listed.

@@ -1,4 +1,4 @@
-//! What one node knows about the clients of a query.
+//! Collects one node's facts about the clients of a query.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

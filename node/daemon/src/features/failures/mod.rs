@@ -124,7 +124,7 @@ fn cut<T>(list: &mut Vec<T>) -> bool {
     is_too_long
 }
 
-/// What no node knows about the clients of these services.
+/// Describes the failures of these services that no node records.
 fn notes(services: &[&Service], target: Option<BanTarget>) -> Vec<String> {
     let mut notes = Vec::new();
     if let Some(names) = names_of(services, |service| service.data_path() != DataPath::Proxy) {
