@@ -10,6 +10,7 @@ use cygnet_base::authority::Authority;
 
 use super::core::{Begin, Core, CoreSettings};
 use super::credentials::{IdentityFile, give_to_owner};
+use super::driver::record;
 use super::handle::Handle;
 use super::join::{JoinError, Newcomer, check_not_a_member, found, internal};
 use super::removal;
@@ -26,8 +27,8 @@ impl Handle {
     /// This node has only a part of the log, or its raft thread does not respond.
     pub async fn state_for_backup(&self) -> Result<State, String> {
         let state = self.run_order(|reply| Order::CopyState { reply }).await?;
-        let state = state.filter(|state| !state.members().is_empty());
-        state.map(State::for_backup).ok_or_else(|| "this node lacks the cluster database".to_owned())
+        let state = state.ok_or("this node lacks the cluster database")?;
+        Ok(state.for_backup(self.shared.settings.members.iter().map(record)))
     }
 }
 
@@ -88,15 +89,15 @@ mod tests {
     use super::*;
     use crate::consensus::credentials::Credentials;
     use crate::consensus::join::{init, join};
-    use crate::state::{Command, Kind, MemberRecord, PutConfig, Standing};
+    use crate::state::{Command, Kind, MemberRecord, Members, PutConfig, Standing};
 
     fn newcomer() -> Newcomer {
         let address = "127.0.0.1:0".parse().unwrap();
         Newcomer { cluster: "demo".into(), name: "lb1".into(), address, witness: false }
     }
 
-    fn state_of_a_pair() -> State {
-        let member = |id: u64| MemberRecord {
+    fn member(id: u64) -> MemberRecord {
+        MemberRecord {
             id,
             name: format!("lb{id}"),
             address: format!("10.0.0.{id}:7300").parse().unwrap(),
@@ -104,11 +105,14 @@ mod tests {
             witness: false,
             standing: Standing::Voter,
             key: Vec::new(),
-        };
+        }
+    }
+
+    fn state_of_a_pair() -> State {
         let mut state = State::begin([member(1), member(2)], &[]).unwrap();
         let put = PutConfig { text: "# one".into(), ..PutConfig::default() };
         state.apply(4711, &Command::new(Kind::PutConfig(put))).unwrap();
-        state.for_backup()
+        state.for_backup([member(1)])
     }
 
     fn open(directory: &Path) -> Core<RedbStore> {
@@ -135,11 +139,15 @@ mod tests {
 
     #[test]
     fn with_plain_links_the_other_members_stay_and_do_not_vote() {
-        let directory = tempfile::tempdir().unwrap();
-        restore_listed(directory.path(), &newcomer(), state_of_a_pair()).unwrap();
-        let core = open(directory.path());
-        let members = core.state().members();
-        assert_eq!((members.voters(), members.learners(), core.epoch().number), (vec![1], vec![2], 1));
+        let mut before_the_list = state_of_a_pair();
+        before_the_list.set_members(Members::default());
+        for state in [state_of_a_pair(), before_the_list.for_backup([member(1), member(2)])] {
+            let directory = tempfile::tempdir().unwrap();
+            restore_listed(directory.path(), &newcomer(), state).unwrap();
+            let core = open(directory.path());
+            let members = core.state().members();
+            assert_eq!((members.voters(), members.learners(), core.epoch().number), (vec![1], vec![2], 1));
+        }
     }
 
     #[tokio::test]

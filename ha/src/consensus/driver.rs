@@ -286,7 +286,7 @@ impl Driver {
 }
 
 /// A member as the node's file lists it.
-fn record(member: &Member) -> MemberRecord {
+pub(super) fn record(member: &Member) -> MemberRecord {
     MemberRecord {
         id: member.id,
         name: member.name.clone(),

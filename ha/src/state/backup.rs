@@ -2,14 +2,18 @@
 
 use std::sync::Arc;
 
-use super::{Clients, CreateToken, MemberRecord, Refusal, State, TicketKeyring};
+use super::{Clients, CreateToken, MemberRecord, Members, Refusal, State, TicketKeyring};
 
 impl State {
     /// The state without what belongs to one log or to the moment.
     ///
     /// With ticket keys, a thief of the backup could decrypt recorded sessions, and a token could be used a second time.
+    /// `listed` are the members in the node's file. With plain links, the log can have changes before it has them.
     #[must_use]
-    pub fn for_backup(mut self) -> Self {
+    pub fn for_backup(mut self, listed: impl IntoIterator<Item = MemberRecord>) -> Self {
+        if self.members.is_empty() {
+            self.members = Members::of(listed);
+        }
         self.index = 0;
         self.results.clear();
         self.clients = Clients::with_limit(self.clients.limit());
