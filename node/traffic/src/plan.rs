@@ -28,7 +28,7 @@ pub use files::{parallel, roots};
 pub use inspect::certificates::certificate_findings;
 pub use inspect::explain::{ExplainedPolicy, Explanation, Query, explain};
 pub use inspect::findings::{
-    emptied_lists, findings, findings_in_text, served_secrets, undeclared_exceptions,
+    emptied_lists, empty_files, findings, findings_in_text, served_secrets, undeclared_exceptions,
 };
 pub use inspect::restraints::Restraint;
 pub use inspect::shared_trust::{check_shared_trust, replaced_revocations};
@@ -43,7 +43,7 @@ pub use routing::review::{AccessVersion, Admitted, Review};
 pub(crate) use routing::{admission, review};
 pub use state::queue::{Queue, Wake};
 pub use state::request_limits::{RequestLimits, TotalRate};
-pub use state::results::{PassiveCheck, RequestFailure, Streak};
+pub use state::results::{PassiveCheck, RequestFailure, RequestKey, Streak};
 pub use state::server::{Admission, Lease, ServerShard, ServerState, Standing};
 pub use state::service::{ServiceShard, ServiceState};
 pub use state::slow_start::SlowStart;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::access::{self, Permits};
-use crate::plan::{Admin, Admission, Lease, ServicePlan};
+use crate::plan::{Admin, Admission, Lease, RequestKey, ServicePlan};
 
 /// The client that needs a server.
 #[derive(Clone, Debug)]
@@ -23,6 +23,8 @@ pub(super) struct Client {
     pub(super) rate_limited: bool,
     /// The hash of the request, for [`Algorithm::RequestHash`](cygnet_config::model::Algorithm::RequestHash).
     pub(super) hash: Option<u64>,
+    /// Only for the request of a bound client.
+    pub(super) request: Option<RequestKey>,
     /// Whether a server that stays in the rotation has failed this request.
     pub(super) is_resent: bool,
     /// The port that the client has used, if a server has the port `*`.

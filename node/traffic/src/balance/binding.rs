@@ -59,11 +59,20 @@ impl Binding {
 
     /// Whether the client still tries `server`, whatever the blacklist says.
     pub(super) fn holds(self, service: &ServicePlan, server: &ServerPlan) -> bool {
+        server.state.passive.next_trial().is_none() && self.holds_in_rotation(service, server)
+    }
+
+    /// Like [`Self::holds`]. One page that crashes the application can eject a server, and must not end the other sessions.
+    pub(super) fn holds_for(self, client: &Client, service: &ServicePlan, server: &ServerPlan) -> bool {
+        let is_bystander = !service.counts_all_failures(server)
+            && client.request.is_some_and(|request| server.state.passive.has_only_failed_others(request));
+        if is_bystander { self.holds_in_rotation(service, server) } else { self.holds(service, server) }
+    }
+
+    /// The result as if the passive check had not ejected the server.
+    fn holds_in_rotation(self, service: &ServicePlan, server: &ServerPlan) -> bool {
         let state = &server.state;
-        let is_excluded = !server.admin.keeps_bound_clients()
-            || state.admission() != Admission::Open
-            || state.passive.next_trial().is_some();
-        if is_excluded {
+        if !server.admin.keeps_bound_clients() || state.admission() != Admission::Open {
             return false;
         }
         let Some(outage) = state.outage(&service.settings) else { return true };

@@ -11,7 +11,9 @@ use super::binding::Binding;
 use super::{pen, select};
 use crate::access::is_unix;
 use crate::clients::{ClientTable, NameId};
-use crate::plan::{Admin, Admission, Lease, Queue, Role, ServerPlan, ServicePlan, Standing, Sticky};
+use crate::plan::{
+    Admin, Admission, Lease, Queue, RequestKey, Role, ServerPlan, ServicePlan, Standing, Sticky,
+};
 
 /// How long a client waits for a first check or for the choice of the primary.
 pub(crate) const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -81,6 +83,7 @@ impl Choice {
             permitted: true,
             rate_limited,
             hash: None,
+            request: None,
             is_resent: false,
             port: None,
         };
@@ -144,6 +147,17 @@ impl Choice {
         self.client.hash = hash;
     }
 
+    /// Whether the client has a server of its own, or gets one from the algorithm.
+    #[must_use]
+    pub fn may_be_bound(&self, service: &ServicePlan) -> bool {
+        self.client.remembered.is_some() || Binding::of(service, &self.client, 0, true).is_some()
+    }
+
+    /// Sets the request that needs a server.
+    pub fn set_request(&mut self, request: RequestKey) {
+        self.client.request = Some(request);
+    }
+
     /// Sets the port that the client has used, if a server has the port `*`.
     pub fn set_port(&mut self, port: Option<u16>) {
         self.client.port = port;
@@ -153,7 +167,7 @@ impl Choice {
     fn own_server(&self, service: &ServicePlan) -> Option<usize> {
         let position = self.client.remembered.or(self.first)?;
         let binding = Binding::of(service, &self.client, position, true)?;
-        binding.holds(service, &service.servers[position]).then_some(position)
+        binding.holds_for(&self.client, service, &service.servers[position]).then_some(position)
     }
 
     /// Whether the client pauses and then retries its own server, which refuses connections as during a restart.

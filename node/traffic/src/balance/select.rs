@@ -131,7 +131,7 @@ impl Inputs<'_> {
         let standing = self.service.standing(position, self.now);
         if matches!(standing, Standing::Blacklisted(_) | Standing::OnTrial)
             && let Some(binding) = Binding::of(self.service, self.client, position, self.is_first_choice)
-            && binding.holds(self.service, self.server(position))
+            && binding.holds_for(self.client, self.service, self.server(position))
         {
             return Standing::Good;
         }

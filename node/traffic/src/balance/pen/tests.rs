@@ -64,6 +64,7 @@ fn stranger() -> Client {
         permitted: true,
         rate_limited: false,
         hash: None,
+        request: None,
         is_resent: false,
         port: None,
     }

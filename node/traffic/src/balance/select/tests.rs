@@ -50,6 +50,7 @@ pub(super) fn client(address: [u8; 4], remembered: Option<usize>) -> Client {
         permitted: true,
         rate_limited: false,
         hash: None,
+        request: None,
         is_resent: false,
         port: None,
     }

@@ -1,6 +1,7 @@
 //! The passive check of a server. A success only reads the atomics that workers share, unless it ends a series of failures.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU16, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use cygnet_base::time::Time;
 use cygnet_config::model::Service;
 use serde::{Deserialize, Serialize};
 
+use crate::hash::{hash_of_bytes, hash_of_client};
 use crate::outcome::Outcome;
 use crate::plan::counters::last_time::LastTime;
 
@@ -75,6 +77,51 @@ impl LastFailure {
     }
 }
 
+/// The hashes of a request's client and path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RequestKey {
+    client: u32,
+    path: u32,
+}
+
+impl RequestKey {
+    /// `target` is the request target.
+    #[must_use]
+    pub fn new(client: SocketAddr, target: &[u8]) -> Self {
+        let path = target.iter().take_while(|byte| **byte != b'?');
+        Self { client: hash_of_client(client, false) as u32, path: hash_of_bytes(path) as u32 }
+    }
+}
+
+/// The value that all failures of a series have in common, if there is one.
+#[derive(Debug, Default)]
+struct Common(AtomicU64);
+
+impl Common {
+    const UNKNOWN: u64 = 0;
+    const SEVERAL: u64 = 1;
+
+    fn encode(value: u32) -> u64 {
+        u64::from(value) + Self::SEVERAL + 1
+    }
+
+    fn add(&self, value: u32) {
+        let value = Self::encode(value);
+        let known = self.0.compare_exchange(Self::UNKNOWN, value, Ordering::Relaxed, Ordering::Relaxed);
+        if known.is_err_and(|known| known != value) {
+            self.0.store(Self::SEVERAL, Ordering::Relaxed);
+        }
+    }
+
+    fn is_other_than(&self, value: u32) -> bool {
+        ![Self::UNKNOWN, Self::SEVERAL, Self::encode(value)].contains(&self.0.load(Ordering::Relaxed))
+    }
+
+    fn clear(&self) {
+        self.0.store(Self::UNKNOWN, Ordering::Relaxed);
+    }
+}
+
 /// The failures in a row of a server, compared with `max_fails`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Streak {
@@ -99,6 +146,8 @@ pub struct PassiveCheck {
     last_failure: LastFailure,
     /// The time of the last failure or trial.
     last_attempt: LastTime,
+    failed_client: Common,
+    failed_path: Common,
 }
 
 impl PassiveCheck {
@@ -107,6 +156,17 @@ impl PassiveCheck {
         self.last_failure.set(failure);
         self.last_attempt.set(now);
         self.failures.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Notes whose request has failed.
+    pub(crate) fn note_failed(&self, request: RequestKey) {
+        self.failed_client.add(request.client);
+        self.failed_path.add(request.path);
+    }
+
+    /// Whether the whole series has had one other client, or one other path. It then says little about this request.
+    pub(crate) fn has_only_failed_others(&self, request: RequestKey) -> bool {
+        self.failed_client.is_other_than(request.client) || self.failed_path.is_other_than(request.path)
     }
 
     /// Continues the series of failures for which another node or an earlier process has ejected the server.
@@ -122,6 +182,8 @@ impl PassiveCheck {
             return false;
         }
         self.failures.store(0, Ordering::Relaxed);
+        self.failed_client.clear();
+        self.failed_path.clear();
         self.next_trial.swap(0, Ordering::Relaxed) != 0
     }
 

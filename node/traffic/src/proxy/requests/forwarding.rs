@@ -28,7 +28,7 @@ use crate::http::message::ParsedRequest;
 use crate::http::message::cookie::SetCookie;
 use crate::http::{Fault, NO_SERVER};
 use crate::outcome::Outcome;
-use crate::plan::{Plan, RequestFailure, Role, ServerState};
+use crate::plan::{Plan, RequestFailure, RequestKey, Role, ServerState};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::pool::Pool;
 use crate::proxy::reporting::events;
@@ -73,7 +73,7 @@ impl Forwarding {
         local: &mut WorkerLocal,
     ) {
         if let Some(route) = &tx.route {
-            self.selection.begin(route, tx.request().lines(), criteria, tx.owner.connection, client, local);
+            self.selection.begin(route, tx.request(), criteria, tx.owner.connection, client, local);
             self.connect(tx, client, local);
         }
     }
@@ -475,8 +475,16 @@ impl Forwarding {
         observation: Observation,
         local: &WorkerLocal,
     ) -> Option<Outcome> {
-        let position = self.attempt.as_ref()?.position;
-        results::record(observation, tx.service()?, position, &mut self.selection.lifecycle, local)
+        let attempt = self.attempt.as_ref()?;
+        let route = tx.route.as_ref()?;
+        if matches!(
+            observation,
+            Observation::Closed(_) | Observation::BrokenBody(_) | Observation::Failure(_)
+        ) {
+            let request = RequestKey::new(route.origin.client, tx.request().target());
+            attempt.lease.server().passive.note_failed(request);
+        }
+        results::record(observation, &route.service, attempt.position, &mut self.selection.lifecycle, local)
     }
 
     /// Records that the client has left, if it was waiting for a response. A gRPC stream may rightly have none.

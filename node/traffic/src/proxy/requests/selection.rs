@@ -8,11 +8,11 @@ use super::retries::Retries;
 use super::route::{Criteria, Route, TOO_MANY_CONNECTIONS};
 use crate::balance::Choice;
 use crate::ending::{By, End, Phase};
-use crate::http::message::cookie;
+use crate::http::message::{ParsedRequest, cookie};
 use crate::http::{Fault, NO_SERVER};
 use crate::local_arc::LocalArc;
 use crate::outcome::Outcome;
-use crate::plan::{Plan, Role, ServicePlan};
+use crate::plan::{Plan, RequestKey, Role, ServicePlan};
 use crate::proxy::io::proxy_protocol::TlsFacts;
 use crate::proxy::io::slots::Key;
 use crate::proxy::pool::host::Host;
@@ -40,18 +40,18 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    /// Looks up the server that the client is bound to. `lines` are the request's header lines.
+    /// Looks up the server that the client is bound to.
     pub(super) fn begin(
         &mut self,
         route: &Route,
-        lines: &[u8],
+        request: ParsedRequest<'_>,
         Criteria { hash, is_rate_limited }: Criteria,
         connection: Key,
         client: &impl ClientFacts,
         local: &WorkerLocal,
     ) {
         let service = &*route.service;
-        let by_cookie = service.server_of_cookie(lines);
+        let by_cookie = service.server_of_cookie(request.lines());
         self.cookie = by_cookie.map(|position| service.servers[position].cookie);
         let bound = local.requests.pool.pinned_server(connection, service).or(by_cookie);
         let clients = &local.worker.clients;
@@ -59,6 +59,9 @@ impl Selection {
         let mut choice =
             Choice::for_request(service, clients, addresses, bound, is_rate_limited, local.unix(service));
         choice.set_hash(hash);
+        if choice.may_be_bound(service) {
+            choice.set_request(RequestKey::new(route.origin.client, request.target()));
+        }
         self.upstream = Some(Upstream::with_choice(choice));
     }
 

@@ -12,8 +12,9 @@ use cygnet_config::{CLUSTER_FILE, Problem, entries_of, text_of};
 use crate::plan::files::rule_state::read;
 use crate::plan::inspect::shared_trust::trust_files;
 
-/// The password files and allow lists that are empty, so that nobody gets in.
-pub(super) fn empty_files(config: &ClusterConfig) -> Vec<Finding> {
+/// The password files and allow lists that are empty, so that nobody gets in. Blocks on them.
+#[must_use]
+pub fn empty_files(config: &ClusterConfig) -> Vec<Finding> {
     let mut is_blank_by_path = HashMap::new();
     let mut found = Vec::new();
     for service in &config.services {

@@ -11,7 +11,7 @@ mod tests;
 use cygnet_config::finding::Finding;
 use cygnet_config::model::ClusterConfig;
 
-pub use contents::emptied_lists;
+pub use contents::{emptied_lists, empty_files};
 use secrets::RealPaths;
 
 use crate::access::leaks;
@@ -22,7 +22,7 @@ use crate::plan::files::rule_state::RuleState;
 /// The findings in the text, and in the files that it names. Blocks on those, and skips what it cannot read.
 #[must_use]
 pub fn findings(config: &ClusterConfig) -> Vec<Finding> {
-    let mut found = contents::empty_files(config);
+    let mut found = empty_files(config);
     found.extend(contents::ignored_revocations(config));
     found.extend(of_text(config, &RealPaths::resolve(config)));
     found

@@ -119,6 +119,28 @@ fn a_cookie_keeps_its_server_while_all_servers_are_a_last_resort() {
 }
 
 #[test]
+fn a_page_that_breaks_its_connections_moves_no_other_session() {
+    for (broken, stays) in [(["/crash?1", "/crash?2", "/crash?3"], true), (["/a", "/b", "/c"], false)] {
+        let (mut stand, origins) = running::<2>(with_cookie);
+        stand.service().max_fails = 3;
+        stand.service().counted_failures = cygnet_config::model::CountedFailures::Broken;
+        stand.apply();
+        let (own, cookie) = visit(&stand, &origins, "a=1");
+        let cookie = cookie.unwrap();
+        for path in broken {
+            let mut client = stand.client(&get_with(&cookie).replace("GET /", &format!("POST {path}")));
+            origins[own].accept().serve("");
+            assert_eq!(client.message().status(), 502);
+        }
+        let plan = stand.workers.plan();
+        let passive = &plan.services[0].servers[own].state.passive;
+        passive.eject(stand.workers.now() + Duration::from_secs(3600));
+        assert_ne!(visit(&stand, &origins, "a=1").0, own);
+        assert_eq!(visit(&stand, &origins, &cookie).0 == own, stays);
+    }
+}
+
+#[test]
 fn a_cookie_counts_before_the_sticky_entry_and_leaves_it_alone() {
     let (mut stand, origins) = running::<2>(with_cookie);
     let (own, cookie) = visit(&stand, &origins, "a=1");
