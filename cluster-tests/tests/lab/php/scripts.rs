@@ -153,16 +153,17 @@ fn a_front_script_gets_all_routes_and_their_policies_hold() -> Result<()> {
             "rule = [{{ files = '{ROOT}', scripts = '/index.php', fallback = '/index.php' }}]
             policy = [
                 {{ path = '/admin', deny = true }},
-                {{ path = '/', unless = {{ path = ['/open', '/app.css'] }}, basic_auth = '/run/lab/users' }},
+                {{ path = '/', unless = {{ path = ['/open', '/uploads', '/app.css'] }}, basic_auth = '/run/lab/users' }},
             ]"
         );
-        let _running = start(&["index.php", "open/other.php"], &keys)?;
+        let _running = start(&["index.php", "uploads/other.php"], &keys)?;
         expect(&[
             ("/app.css", "200"),
             ("/open/missing.png", "/index.php"),
-            ("/open/other.php", "/index.php"),
             ("PROPFIND /open/a", "/index.php"),
-            ("POST /app.css", "/index.php"),
+            ("/uploads/other.php", "401"),
+            ("/uploads/missing.png?p=1", "401"),
+            ("POST /app.css", "401"),
             ("/closed", "401"),
             ("/index.php/open", "401"),
             ("/admin/users", "403"),

@@ -44,6 +44,8 @@ pub struct Wanted {
     pub directory: Arc<Directory>,
     /// The name in the request itself; `None` if it is hidden.
     pub path: Option<PathBuf>,
+    /// The decoded path, even if it is hidden. Empty unless the rule runs scripts.
+    requested: Vec<u8>,
     /// The first one that exists is served, or runs.
     pub candidates: Vec<Candidate>,
     /// Whether the client accepts each of [`PRECOMPRESSED`].
@@ -57,6 +59,20 @@ impl Wanted {
     pub fn codings(&self) -> impl Iterator<Item = (Precompressed, bool)> {
         let all = PRECOMPRESSED.into_iter().zip(self.accepts).zip(self.directory.stores);
         all.filter_map(|(coding, is_stored)| is_stored.then_some(coding))
+    }
+
+    /// The beginning of the request's path, up to its first name that is not a directory of `script`.
+    #[must_use]
+    pub fn entry_beside(&self, script: &Path) -> Option<PathBuf> {
+        let names = self.requested.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
+        let mut entry = PathBuf::new();
+        for name in names {
+            entry.push(OsStr::from_bytes(name));
+            if entry == script || !script.starts_with(&entry) {
+                return Some(entry);
+            }
+        }
+        None
     }
 
     /// The compressed copies that may be sent for a file.
@@ -92,6 +108,7 @@ impl Candidate {
             other_names: Vec::new(),
             path_info: path_info.clone(),
             is_fallback: self.role != Role::File,
+            is_among_files: false,
         })
     }
 }
@@ -170,6 +187,7 @@ impl Directory {
         Wanted {
             directory: Arc::clone(self),
             path: decoded.as_deref().and_then(relative),
+            requested: if self.runs_scripts() { percent_decode(path).collect() } else { Vec::new() },
             candidates,
             accepts: PRECOMPRESSED.map(|stored| compression::accepts(fields, stored.coding)),
             other_roots: None,

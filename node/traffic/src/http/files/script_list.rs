@@ -20,6 +20,8 @@ pub struct Script {
     pub path_info: PathInfo,
     /// Whether the request's path does not name it.
     pub is_fallback: bool,
+    /// For a fallback: whether the request's path begins with a file or directory that exists beside the script.
+    pub is_among_files: bool,
 }
 
 impl Script {

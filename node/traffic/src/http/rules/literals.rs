@@ -5,6 +5,9 @@ use regex_syntax::ParserBuilder;
 use regex_syntax::hir::literal::{ExtractKind, Extractor};
 use regex_syntax::hir::{Hir, Look};
 
+/// A name that no condition is likely to have. A pattern that matches it in a directory is meant for all of that.
+pub(super) const ANY_NAME: &str = "0-a";
+
 pub(super) fn parse(pattern: &str) -> Option<Hir> {
     ParserBuilder::new().unicode(false).utf8(false).build().parse(pattern).ok()
 }

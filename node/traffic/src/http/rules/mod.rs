@@ -4,7 +4,7 @@
 //! refuses the request ends them:
 //!
 //! 1. the service's access list, request rate and `refuse_trace`;
-//! 2. the first rule that matches, which must be the same for all readings of the [`path`];
+//! 2. the first rule that matches, which must be the same for all readings of the [`path`] if it guards anything;
 //! 3. the policies and the restrictions of other rules that match a path that the request reaches, and the
 //!    clients that they admit;
 //! 4. the rule's request rate, and the client certificates, the access list and request rate of the service that it names;
@@ -327,7 +327,7 @@ impl<T: Target> Rules<T> {
         let mut selected = self.admit(request, now).and_then(|()| self.select(request, url, buffer));
         let merged;
         let mut routed = url;
-        if selected == Err(Denial::AmbiguousPath) {
+        if selected == Err(Denial::AmbiguousPath) && url.path.windows(2).any(|pair| pair == b"//") {
             merged = path::merge_slashes(url.path);
             let merged = Url { path: &merged, is_normalised: true, ..url };
             let of_merged = self.select(request, merged, buffer);
@@ -335,6 +335,9 @@ impl<T: Target> Rules<T> {
                 routed = merged;
                 selected = of_merged;
             }
+        }
+        if selected == Err(Denial::AmbiguousPath) {
+            selected = self.select_decoded(request, routed, buffer);
         }
         let (position, prefix) = selected.ok().flatten().unzip();
         let mut handling = self.handling(position);
@@ -597,22 +600,11 @@ impl<T: Target> Rules<T> {
         url: Url<'_>,
         buffer: &mut Vec<u8>,
     ) -> Result<Option<(usize, usize)>, Denial> {
-        let first_match = |path: &[u8]| {
-            let subject = Subject { request, host: url.name(), path };
-            for (position, (matcher, _)) in self.rules.iter().enumerate() {
-                if let Some(prefix) = matcher.find(&subject)? {
-                    return Ok(Some((position, prefix - usize::from(path[..prefix].ends_with(b"/")))));
-                }
-            }
-            Ok(None)
-        };
         if !self.reads_path || path::is_plain(url.path) {
-            return first_match(url.path);
+            return self.first_match(request, url);
         }
-        let [literal, normalised, parameters_first] = Reading::ALL.map(|reading| {
-            reading.read(url.path, buffer);
-            if path::has_dot_segment(buffer) { Err(Denial::DotSegment) } else { first_match(buffer) }
-        });
+        let [literal, normalised, parameters_first] =
+            Reading::ALL.map(|reading| self.select_by(reading, request, url, buffer));
         let (literal, others) = (literal?, [normalised?, parameters_first?]);
         let position = |found: &Option<(usize, usize)>| found.map(|(position, _)| position);
         let agree = others.iter().all(|other| position(other) == position(&literal));
@@ -624,6 +616,56 @@ impl<T: Target> Rules<T> {
         let of_bare = self.select(request, Url { path: bare, ..url }, buffer)?;
         let has_guard = [literal, of_bare].iter().any(|found| self.handling(position(found)).is_guard);
         if has_guard { Err(Denial::AmbiguousPath) } else { Ok(literal) }
+    }
+
+    /// Selects the rule for a path whose readings disagree. If its escapes only decide between two routes, the decoded path
+    /// counts, as npm expects for `/@scope%2fname`.
+    fn select_decoded(
+        &self,
+        request: &Request<'_>,
+        url: Url<'_>,
+        buffer: &mut Vec<u8>,
+    ) -> Result<Option<(usize, usize)>, Denial> {
+        let literal = self.select_by(Reading::Literal, request, url, buffer)?;
+        let decoded = self.select_by(Reading::Normalised, request, url, buffer)?;
+        let [of_literal, of_decoded] =
+            [literal, decoded].map(|found| self.handling(found.map(|(position, _)| position)));
+        if !path::is_only_escaped(url.path) || of_literal.is_guard || of_decoded.is_guard {
+            return Err(Denial::AmbiguousPath);
+        }
+        let Some((position, prefix)) = decoded else { return Ok(None) };
+        let prefix = path::literal_length(url.path, prefix);
+        // What a rule takes from the path keeps its encoding, so it must mean the same in both readings.
+        let splits_escape = !matches!(path::after(url.path, prefix), [] | [b'/', ..]);
+        let splits_path = of_decoded.rewrite.is_some() || of_decoded.directory().is_some();
+        if of_decoded.uses_captures || (splits_path && prefix > 0 && splits_escape) {
+            return Err(Denial::AmbiguousPath);
+        }
+        Ok(Some((position, prefix)))
+    }
+
+    fn select_by(
+        &self,
+        reading: Reading,
+        request: &Request<'_>,
+        url: Url<'_>,
+        buffer: &mut Vec<u8>,
+    ) -> Result<Option<(usize, usize)>, Denial> {
+        reading.read(url.path, buffer);
+        if path::has_dot_segment(buffer) {
+            return Err(Denial::DotSegment);
+        }
+        self.first_match(request, Url { path: buffer, ..url })
+    }
+
+    fn first_match(&self, request: &Request<'_>, url: Url<'_>) -> Result<Option<(usize, usize)>, Denial> {
+        let subject = Subject { request, host: url.name(), path: url.path };
+        for (position, (matcher, _)) in self.rules.iter().enumerate() {
+            if let Some(prefix) = matcher.find(&subject)? {
+                return Ok(Some((position, prefix - usize::from(url.path[..prefix].ends_with(b"/")))));
+            }
+        }
+        Ok(None)
     }
 
     fn body(&self, status: u16, body: &Body) -> Option<Page> {

@@ -2,8 +2,10 @@
 //!
 //! A rule against `/admin` is worthless if the server takes `//admin`, `/%61dmin` or `/admin;x` for the same path. So rules
 //! are matched against each [`Reading`], and a request is refused if they lead to different rules. The server still gets the
-//! original bytes. Repeated slashes are merged instead, unless they hide a restricted path. Parameters at the end
-//! of a path are refused only if one of the two rules is a guard. A segment `.` is removed, unless it is encoded.
+//! original bytes. Repeated slashes are merged instead, unless they hide a restricted path. Escapes, and parameters at
+//! the end of a path, are refused only if one of the two rules is a guard. A segment `.` is removed, unless it is encoded.
+
+use percent_encoding::percent_decode;
 
 /// One way of reading a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +80,26 @@ pub fn has_dot_segment(reading: &[u8]) -> bool {
 pub fn after(path: &[u8], length: usize) -> &[u8] {
     (0..length)
         .fold(path, |rest, _| next_byte(rest, Reading::Literal).map_or(rest, |(_, used)| &rest[used..]))
+}
+
+/// Whether [`Reading::Normalised`] does nothing to a path but decode it.
+pub(super) fn is_only_escaped(path: &[u8]) -> bool {
+    let mut normalised = Vec::with_capacity(path.len());
+    Reading::Normalised.read(path, &mut normalised);
+    percent_decode(path).eq(normalised)
+}
+
+/// The length in the literal reading of the first `length` bytes of the decoded path.
+pub(super) fn literal_length(path: &[u8], length: usize) -> usize {
+    let mut rest = path;
+    let mut total = 0;
+    for _ in 0..length {
+        let Some((_, used)) = next_byte(rest, Reading::Normalised) else { break };
+        let is_decoded = next_byte(rest, Reading::Literal).is_some_and(|(_, literally)| literally == used);
+        total += if is_decoded { 1 } else { used };
+        rest = &rest[used..];
+    }
+    total
 }
 
 /// The path without the parameters at its end, such as `;jsessionid=1`. `None` if it has none, or a server could take

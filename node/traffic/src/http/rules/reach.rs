@@ -7,8 +7,9 @@ use std::path::{Component, Path};
 
 use percent_encoding::percent_decode;
 
-use super::conditions::Subject;
+use super::conditions::{Matcher, Subject};
 use super::handling::Handling;
+use super::literals::ANY_NAME;
 use super::mounts::{Mount, join};
 use super::path::{self, Reading};
 use super::variables::Variables;
@@ -80,6 +81,22 @@ impl<T: Target> Reach<'_, T> {
             }
         }
         Ok(())
+    }
+
+    /// Whether an exception of `matcher` opens the request's path as a route of its fallback `script`.
+    ///
+    /// An exception for files does not. A missing file would lead to the script, which can take any page from the query.
+    pub(super) fn opens_route(&self, matcher: &Matcher, script: &Script, buffer: &mut Vec<u8>) -> bool {
+        let subject = self.subject();
+        if script.is_among_files || !holds_for_all_readings(&subject, buffer, |it| matcher.exempts(it)) {
+            return false;
+        }
+        // An exception that holds in any directory is for a kind of file.
+        let name = subject.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        let prefix = self.handling.root_and_prefix(self.variables).map_or(&[][..], |(_, prefix)| prefix);
+        let elsewhere = [prefix, b"/", ANY_NAME.as_bytes(), b"/", name].concat();
+        Reading::Literal.read(&elsewhere, buffer);
+        !matcher.exempts(&Subject { path: buffer, ..subject })
     }
 
     /// The route that a front script finds behind its own name. Symfony and Laravel take both `/index.php/admin` and

@@ -8,7 +8,7 @@ use std::path::Path;
 use super::Policies;
 use crate::http::files::Script;
 use crate::http::rules::conditions::Subject;
-use crate::http::rules::reach::{Reach, for_each_reading, holds_for_all_readings};
+use crate::http::rules::reach::{Reach, for_each_reading};
 use crate::http::rules::{Denial, PolicySet, Request, Target, Url};
 
 impl<T: Target> Policies<T> {
@@ -71,9 +71,7 @@ impl<T: Target> Policies<T> {
         }
         // A front script serves all routes, so an exception for one of them would otherwise never apply.
         if script.is_fallback {
-            let is_exempt = |at: &usize| {
-                holds_for_all_readings(&subject, buffer, |it| self.entries[*at].matcher.exempts(it))
-            };
+            let is_exempt = |at: &usize| reach.opens_route(&self.entries[*at].matcher, script, buffer);
             *found = found.without(found.without(before).positions().filter(is_exempt).collect());
         }
         let Some(route) = reach.hidden_route(script) else { return Ok(()) };

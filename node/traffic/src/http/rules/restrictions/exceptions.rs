@@ -4,10 +4,7 @@ use cygnet_config::model::{BasicAuth, Conditions, Listed, Rule, RuleAuth};
 use cygnet_config::{compile_regex, is_narrower};
 use regex::bytes::Regex;
 
-use crate::http::rules::literals::Stem;
-
-/// A name that no condition is likely to have. A pattern that matches it in a directory is meant for all of that.
-const ANY_NAME: &str = "0-a";
+use crate::http::rules::literals::{ANY_NAME, Stem};
 
 /// For which of its requests an earlier rule is an exception to a restriction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,8 +63,8 @@ impl<'r> Order<'r> {
             } else if names_clients(rule)
                 || waives_login(rule, restriction)
                 || self.has_no_other_purpose(earlier)
-                || is_narrower(&rule.when, &restriction.when)
-                || (!names_paths && has_each_kind(&rule.when, &restriction.when))
+                || (names_paths && is_narrower(&rule.when, &restriction.when))
+                || (!names_paths && has_each_kind(rule, restriction))
             {
                 Exception::Always
             } else if names_paths && !self.is_wider(earlier, &restriction.when) {
@@ -159,14 +156,15 @@ fn is_accident(rule: &Rule, restriction: &Rule) -> bool {
 }
 
 /// Whether `narrow` compares everything that `wide` does, apart from the path.
-fn has_each_kind(narrow: &Conditions, wide: &Conditions) -> bool {
-    let kinds = |when: &Conditions| {
+fn has_each_kind(narrow: &Rule, wide: &Rule) -> bool {
+    let kinds = |rule: &Rule| {
+        let when = &rule.when;
         [
             !when.host.is_empty(),
             !when.method.is_empty(),
             !when.header.is_empty(),
             !when.query.is_empty(),
-            !when.clients.is_empty() || !when.peer.is_empty(),
+            rule.selector().clients().next().is_some(),
             !when.usable_below.is_empty(),
         ]
     };

@@ -94,8 +94,39 @@ impl<T: Target> Search<'_, T> {
         for file in script.names() {
             self.add_paths(found, file, choice, buffer)?;
         }
+        if script.is_fallback {
+            self.add_closed_routes(found, script, buffer)?;
+        }
         let Some(route) = self.reach.hidden_route(script) else { return Ok(()) };
         self.add_target(found, &Subject { path: &route, ..self.reach.subject() }, Chosen::default(), buffer)
+    }
+
+    /// Adds the restrictions of a fallback script whose `unless` has the request's path, but only as that of a file.
+    fn add_closed_routes(
+        &self,
+        found: &mut RuleSet,
+        script: &Script,
+        buffer: &mut Vec<u8>,
+    ) -> Result<(), Denial> {
+        for restriction in self.others() {
+            let matcher = self.matcher(restriction);
+            let hides_name = restriction.demand == Demand::Nobody && restriction.scope == Scope::Paths;
+            if hides_name
+                || !holds_for_all_readings(&self.reach.subject(), buffer, |sent| matcher.exempts(sent))
+                || self.reach.opens_route(matcher, script, buffer)
+            {
+                continue;
+            }
+            self.reach.for_each_path(&script.path, buffer, |path| {
+                path.for_each_request(|subject| {
+                    if self.covers(restriction, subject, RuleSet::default())? {
+                        *found = found.with(restriction.position);
+                    }
+                    Ok(())
+                })
+            })?;
+        }
+        Ok(())
     }
 
     /// Adds the restrictions of a target that the client has not sent. Its path is still encoded.

@@ -245,6 +245,26 @@ fn parameters_at_the_end_of_a_path_are_refused_only_where_a_guard_depends_on_the
 }
 
 #[test]
+fn escapes_are_refused_only_where_a_guard_depends_on_them() {
+    let with = |keys: &str| Node::new(&site(&format!("rule = [{{ {keys} }}]")));
+    with("path = '/@scope', service = 'api'").expect(&[
+        ("GET /@scope%2fname", "api"),
+        ("GET /%40scope/name", "api"),
+        ("GET /@other%2fname", "www.test"),
+        ("GET /@scope%5cname", "400"),
+        ("GET /@scope%2f..%2fname", "400"),
+    ]);
+    with("path_ends = '.css', service = 'api'").expect(&[("GET /theme%2Ecss", "api")]);
+    with("path = '/~é', rewrite = '/home'")
+        .expect(&[("GET /%7E%C3%A9/a%2Fb", "www.test /home/a%2Fb"), ("GET /~%C3%A9%2Fa", "400")]);
+    with("path = '/~anna', files = '/srv'").expect(&[("GET /%7Eanna/a", "/srv/a")]);
+    with("path_regex = '^/@(.*)', rewrite = '/{1}'").expect(&[("GET /%40scope", "400")]);
+    for guard in ["respond = 403", "basic_auth = false", "clients = '198.51.100.0/24', service = 'api'"] {
+        with(&format!("path = '/@scope', {guard}")).expect(&[("GET /@scope%2fname", "400")]);
+    }
+}
+
+#[test]
 fn a_dot_segment_is_refused_only_where_a_rule_reads_the_path() {
     for (rules, outcome) in [
         ("", "www.test"),

@@ -114,10 +114,19 @@ impl Root<'_> {
         let other_names = self.other_names(&candidate.path, resolved, wanted)?;
         Ok(Some(match candidate.script(root) {
             Some(script) => {
-                Entry::Script(Box::new((Arc::clone(directory), Script { other_names, ..script })))
+                let is_among_files = script.is_fallback
+                    && wanted.entry_beside(&script.path).is_some_and(|entry| self.has(&entry));
+                let script = Script { other_names, is_among_files, ..script };
+                Entry::Script(Box::new((Arc::clone(directory), script)))
             }
             None => Entry::ScriptDirectory,
         }))
+    }
+
+    /// Whether anything has this name. In doubt, it does.
+    fn has(&self, path: &Path) -> bool {
+        let status = statat(&self.directory.fd, path, AtFlags::SYMLINK_NOFOLLOW);
+        !matches!(status, Err(Errno::NOENT | Errno::NAMETOOLONG))
     }
 
     /// The names that the file at `path` also has: [`Opened::resolved`], and those in the directories of other rules.

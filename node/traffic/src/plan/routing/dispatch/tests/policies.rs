@@ -98,7 +98,7 @@ fn repeated_slashes_are_merged_where_they_matter_unless_they_hide_a_restricted_p
         ("GET //api/items?u=//x", "api /api/items?u=//x"),
         ("GET /a//b/c", "www.test /c"),
         ("GET /api//items", "api"),
-        ("GET //%61pi", "400"),
+        ("GET //%61pi", "api /%61pi"),
     ]);
     Node::new(&site(&keys.replace("method = 'TRACE'", "path = '/admin'")))
         .expect(&[("GET //api", "api /api"), ("GET //admin", "400")]);

@@ -52,6 +52,10 @@ fn neither_an_earlier_route_nor_a_rewrite_lifts_a_restriction() {
 fn a_restriction_of_clients_hosts_or_kinds_of_files_holds_for_earlier_routes() {
     for (restriction, request, outcome) in [
         ("clients = '198.51.100.0/24', respond = 404", "GET /api", "404"),
+        ("unless_clients = 'office', respond = 403", "GET /api", "403"),
+        ("path = '/', unless.clients = 'office', respond = 404", "GET /api", "404"),
+        ("unless_clients = 'office', basic_auth = '/missing'", "GET /api", "503"),
+        ("unless_clients = 'office', unless.path = '/api', respond = 403", "GET /api", "api"),
         ("host = 'a.www.test', basic_auth = '/missing'", "GET /api|Host: a.www.test", "503"),
         ("method = 'DELETE', respond = 403", "DELETE /api", "403"),
         ("path_ends = '.bak', respond = 404", "GET /api/a.bak", "404"),
@@ -78,12 +82,18 @@ fn an_earlier_rule_is_an_exception_if_it_names_a_part_of_the_restriction() {
                 "GET /api.php",
                 "GET /a.php",
             ),
+        ] {
+            with_rules(&[&format!("{exception}, service = 'api'"), &format!("{restricted}, {keys}")])
+                .expect(&[(open, "api"), (closed, refusal)]);
+        }
+        let of_route = if keys.contains("unless_clients") { refusal } else { "api" };
+        for (route, all_paths, routed, other) in [
             ("path = '/public'", "path = '/'", "GET /public", "GET /"),
             ("path_ends = '.css'", "path_regex = '.'", "GET /a.css", "GET /a"),
             ("host = 'www.test', path = '/a'", "host = 'www.test'", "GET /a", "GET /b"),
         ] {
-            with_rules(&[&format!("{exception}, service = 'api'"), &format!("{restricted}, {keys}")])
-                .expect(&[(open, "api"), (closed, refusal)]);
+            with_rules(&[&format!("{route}, service = 'api'"), &format!("{all_paths}, {keys}")])
+                .expect(&[(routed, of_route), (other, refusal)]);
         }
         for (exception, request, outcome) in [
             ("clients = '198.51.100.0/24', service = 'api'", "GET /admin", "api"),

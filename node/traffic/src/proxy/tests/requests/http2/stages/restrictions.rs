@@ -220,3 +220,28 @@ fn an_exception_gets_its_own_files_and_a_catch_all_covers_none() {
         assert_eq!(get(&pair, path, "").status(), status, "{path}");
     }
 }
+
+#[test]
+fn an_exception_for_files_does_not_open_the_fallback_script() {
+    let top = tree();
+    fs::write(top.path().join("v1/index.php"), "").unwrap();
+    let application = "files = '@/v1', scripts = '/index.php', fallback = '/index.php'";
+    let unless = "unless = [{ path = ['/open', '/plan.html', '/hook'] }, { path_ends = '.css' }]";
+    let login = format!("{unless}, basic_auth = '@/users'");
+    for (keys, refusal) in [
+        (format!("rule = [{{ {application} }}]\npolicy = [{{ {login} }}]"), 401),
+        (format!("rule = [{{ {application}, {login} }}, {{ {application} }}]"), 401),
+        (format!("rule = [{{ {unless}, respond = 403 }}, {{ {application} }}]"), 403),
+    ] {
+        let pair = site_in(&top, &keys);
+        assert_eq!(get(&pair, "/open/a.txt", "").body, "open/a.txt");
+        for path in ["/open/missing?p=1", "/open/x/", "/open/.git", "/plan.html/x", "/a.css", "/users/1.css"]
+        {
+            assert_eq!(get(&pair, path, "").status(), refusal, "{path} with {keys}");
+        }
+        assert_eq!(response(&mut pair.request(&head("POST /plan.html", ""))).status(), refusal);
+        assert!(pair.origin.has_no_connection());
+        let _client = pair.request(&head("GET /hook/a?b=1", ""));
+        pair.origin.accept();
+    }
+}
