@@ -10,7 +10,6 @@ use super::exit::{CommandResult, Exit, Stop};
 use super::output::printable;
 use super::upgrade::UpgradeArgs;
 use super::{Session, compat, upgrade};
-use cygnet_config::finding::{Cause, Finding};
 use cygnet_daemon::base::api::types::ApiError;
 use cygnet_daemon::operations::configuration::change::Force;
 use cygnet_daemon::operations::configuration::source::skipped_files;
@@ -50,17 +49,10 @@ pub(super) fn run(args: &ReloadArgs, session: &mut Session<'_>) -> CommandResult
         print_reloaded(&reloaded, &setup, session)?;
     }
     let mut errors = reload_local_files(ReloadFiles::default(), session)?;
-    errors.extend(empty_files(&reloaded.difference.findings));
     if reloaded.difference.changed {
         errors.extend(served.lost(session)?);
     }
     report_unapplied(&errors, session)
-}
-
-/// An emptied local file is in effect before any change, so no refusal could help. But the command must not report success.
-pub(super) fn empty_files(findings: &[Finding]) -> impl Iterator<Item = String> {
-    let empty = findings.iter().filter(|finding| finding.cause == Cause::EmptyFile);
-    empty.map(|finding| finding.problem.what.clone())
 }
 
 /// Prints the edits that are not in use. They are errors, because a job or a service manager shows only whether a command has failed.

@@ -4,6 +4,7 @@ mod backup;
 mod dashboard;
 mod edited_file;
 mod layers;
+mod local_files;
 mod manual;
 mod node;
 mod password_file;

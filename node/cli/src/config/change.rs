@@ -168,9 +168,13 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> CommandResul
     let working = options.working_services(&difference, session)?;
     let served = (difference.changed && !options.force).then(|| Served::now(session)).transpose()?;
     let applied: Applied = session.client.post("/v1/config/apply", &change)?;
-    let mut errors: Vec<String> = reload::empty_files(&applied.findings).collect();
     finish(applied, &difference, working, options, session)?;
-    errors.extend(own_files::reload_local_files(ReloadFiles { all_nodes: true }, session)?);
+    report_harm(served, session)
+}
+
+/// Fails if a node has a bad local file, or can no longer serve one of the services that were `served`.
+fn report_harm(served: Option<Served>, session: &mut Session<'_>) -> CommandResult {
+    let mut errors = own_files::reload_local_files(ReloadFiles { all_nodes: true }, session)?;
     if let Some(served) = served {
         errors.extend(served.lost(session)?);
     }
@@ -236,11 +240,12 @@ pub(super) fn rollback(args: &RollbackArgs, session: &mut Session<'_>) -> Comman
     // The rollback must have the effect that was shown and confirmed.
     (request.version, request.if_version, request.dry_run) = (Some(back_to), Some(difference.version), false);
     let working = options.working_services(&difference, session)?;
+    let served = (!options.force).then(|| Served::now(session)).transpose()?;
     let rolled: RolledBack = session.client.post("/v1/config/rollback", &request)?;
-    match rolled.applied {
-        Some(applied) => finish(applied, &difference, working, options, session),
-        None => Err(ApiError::new(ErrorCode::Error, "the node only made a dry run", "").into()),
-    }
+    let applied =
+        rolled.applied.ok_or_else(|| ApiError::new(ErrorCode::Error, "the node only made a dry run", ""))?;
+    finish(applied, &difference, working, options, session)?;
+    report_harm(served, session)
 }
 
 pub(super) fn confirm(version: Option<u64>, session: &mut Session<'_>) -> CommandResult {

@@ -86,10 +86,7 @@ pub(crate) fn reload_local_files(
         let warning = format!("the local files of {node} were not checked: {why}");
         writeln!(session.screen.err, "warning: {}", printable(&warning))?;
     }
-    let describe = |(node, what)| {
-        format!("on {node}, {what}; any former version stays in use, but only until a restart")
-    };
-    Ok(reloaded.unusable.into_iter().map(describe).collect())
+    Ok(reloaded.unusable.into_iter().map(|(node, what)| format!("on {node}, {what}")).collect())
 }
 
 fn is_source(path: &Path, setup: &Setup) -> bool {

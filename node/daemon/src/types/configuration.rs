@@ -298,7 +298,7 @@ pub struct ReloadFiles {
 /// The response to [`ReloadFiles`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FilesReloaded {
-    /// The nodes that keep the former version of a file, each with the reason.
+    /// The nodes with a file that is unusable or has been emptied, each with the reason.
     pub unusable: BTreeMap<String, String>,
     /// The nodes whose result is unknown, each with the reason.
     pub unchecked: BTreeMap<String, String>,

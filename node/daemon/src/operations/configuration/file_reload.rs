@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_traffic::plan::empty_files;
 use tokio::time::timeout;
 
 use super::ConfigManager;
@@ -43,16 +44,27 @@ pub(crate) async fn run(manager: &ConfigManager, request: ReloadFiles) -> FilesR
     reloaded
 }
 
-/// Describes the files whose new content this node cannot use, if there are any.
+/// Describes the files that fail clients on this node, now or after a restart.
+///
+/// An emptied file is in effect before any change, so no refusal could help. But the command must not report success.
 pub(crate) async fn here(manager: &ConfigManager) -> Option<String> {
     let node = Arc::clone(&manager.node);
     let expiry = Arc::clone(&manager.expiry);
     let reload = move |traffic: &Traffic| {
         let reloaded = traffic.registry.refresh_files();
         publish(&node, &expiry, &reloaded);
-        reloaded.unusable
+        let running = Arc::clone(&node.running.borrow().configured);
+        (reloaded.unusable, empty_files(&running))
     };
-    let unusable = Traffic::blocking(manager.traffic.as_ref(), reload).await?;
-    let why = unusable.values().next()?;
-    Some(format!("a file of {} is unusable: {why}", named(&Vec::from_iter(unusable.keys()))))
+    let (unusable, empty) = Traffic::blocking(manager.traffic.as_ref(), reload).await?;
+    let mut faults = Vec::from_iter(
+        empty.first().map(|first| format!("{}; {}", first.problem.what, first.problem.remedy)),
+    );
+    if let Some(why) = unusable.values().next() {
+        let services = named(&Vec::from_iter(unusable.keys()));
+        faults.push(format!(
+            "a file of {services} is unusable: {why}; any former version stays in use, but only until a restart"
+        ));
+    }
+    (!faults.is_empty()).then(|| faults.join("; and "))
 }

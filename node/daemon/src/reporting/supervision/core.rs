@@ -7,6 +7,8 @@ use cygnet_base::time::Time;
 
 /// A service must be down for this long, because a changed virtual address needs an election.
 const DOWN_FOR: Duration = Duration::from_secs(5);
+/// A single error may be that of a scanner.
+const ERRORS_MIN: u64 = 2;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Decision {
@@ -28,6 +30,18 @@ pub(super) fn successors(
         Vec::new()
     }
 }
+
+/// The requests or connections of a server, and how many of them have failed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Counts {
+    pub(super) total: u64,
+    pub(super) errors: u64,
+    /// Whether most have failed in the last seconds.
+    pub(super) is_failing: bool,
+}
+
+/// By the names of the service and the server.
+pub(super) type ServerCounts = BTreeMap<(String, String), Counts>;
 
 pub(super) struct Core {
     /// The services that were not down before the change.
@@ -52,6 +66,19 @@ impl Core {
         }
         Decision::RollBack(why.clone())
     }
+
+    /// A reason against [`Decision::Confirm`]. On a quiet site, a broken server fails too few clients for the verdict.
+    pub(super) fn broken_server(&self, before: &ServerCounts, after: &ServerCounts) -> Option<String> {
+        after.iter().find_map(|(names @ (service, server), now)| {
+            let then = before.get(names).copied().unwrap_or_default();
+            let errors = now.errors.saturating_sub(then.errors);
+            // Failed connects count only as errors.
+            let total = now.total.saturating_sub(then.total).max(errors);
+            let is_broken = errors >= ERRORS_MIN && 2 * errors > total && !then.is_failing;
+            (is_broken && self.working.contains(service))
+                .then(|| format!("server {server} of {service} has failed {errors} of {total} requests"))
+        })
+    }
 }
 
 #[cfg(test)]
@@ -64,6 +91,27 @@ mod tests {
         let watched = |after| successors(&names("web"), &names("web broken"), &names(after));
         assert_eq!(watched("www broken"), ["www"]);
         assert!(watched("web new").is_empty());
+    }
+
+    #[test]
+    fn a_server_that_begins_to_fail_most_of_its_requests_undoes_the_change() {
+        let core = Core::new(["web".to_owned()].into(), Time::ZERO);
+        let counts = |service: &str, total, errors, is_failing| {
+            ServerCounts::from([(
+                (service.to_owned(), "s3".to_owned()),
+                Counts { total, errors, is_failing },
+            )])
+        };
+        let why = core.broken_server(&ServerCounts::new(), &counts("web", 3, 2, false));
+        assert_eq!(why.unwrap(), "server s3 of web has failed 2 of 3 requests");
+        for (before, after) in [
+            (counts("web", 9, 9, false), counts("web", 10, 10, false)),
+            (counts("web", 0, 0, false), counts("web", 4, 2, false)),
+            (counts("web", 9, 9, true), counts("web", 20, 20, true)),
+            (counts("new", 0, 0, false), counts("new", 9, 9, true)),
+        ] {
+            assert_eq!(core.broken_server(&before, &after), None, "{after:?}");
+        }
     }
 
     #[test]

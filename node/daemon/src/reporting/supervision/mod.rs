@@ -20,7 +20,7 @@ use cygnet_ha::state::ReturnConfig;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use self::core::{Core, Decision, successors};
+use self::core::{Core, Counts, Decision, ServerCounts, successors};
 
 use super::stats::Statistics;
 use super::status::Status;
@@ -34,6 +34,7 @@ use crate::shared::parsed;
 use crate::types::configuration::{SUPERVISION_MARGIN, Supervise, Supervision, SupervisionState};
 use crate::types::facts::FactSource as _;
 use crate::types::findings::{Condition, Verdict};
+use crate::types::stats::{Figures, ServiceStats};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const AUTHOR: &str = "cygnet";
@@ -103,7 +104,7 @@ impl Supervisor {
     }
 
     async fn run(&self, version: u64, mut core: Core) -> Supervision {
-        let before = self.successes().await;
+        let before = self.figures().await;
         // Failures take longer to show than this takes to begin, so these are not the change's.
         let known: BTreeSet<_> = failing_clients(&self.current_status()).map(key_of).collect();
         while self.time_left(version).is_some() {
@@ -117,7 +118,13 @@ impl Supervisor {
             // Without a quorum, the decision is made again.
             let result = match core.decide(&down, self.node.now()) {
                 Decision::Wait => None,
-                Decision::Confirm => self.confirm(version, &before, &status).await,
+                Decision::Confirm => {
+                    let after = self.figures().await;
+                    match core.broken_server(&of_servers(&before), &of_servers(&after)) {
+                        Some(why) => self.roll_back(version, why).await,
+                        None => self.confirm(version, unverified(&before, &after, &status), &status).await,
+                    }
+                }
                 Decision::RollBack(why) => self.roll_back(version, why).await,
             };
             if let Some(result) = result {
@@ -139,34 +146,13 @@ impl Supervisor {
         aside(|| Status::of(self.status.facts()))
     }
 
-    /// The requests or connections of each service that have not failed, in the whole cluster.
-    async fn successes(&self) -> BTreeMap<String, u64> {
-        let services = self.stats.stats(None).await.map(|(stats, _)| stats.services).unwrap_or_default();
-        let successes = services.into_iter().map(|service| {
-            let figures = service.figures;
-            let count = match figures.responses {
-                // Beside other responses, redirects verify nothing: they may be a loop.
-                Some([0, 0, redirected, ..]) => redirected,
-                Some([switched, ok, ..]) => switched + ok,
-                None => figures.total.saturating_sub(figures.errors),
-            };
-            (service.name, count)
-        });
-        successes.collect()
+    /// The statistics of the whole cluster.
+    async fn figures(&self) -> Vec<ServiceStats> {
+        self.stats.stats(None).await.map(|(stats, _)| stats.services).unwrap_or_default()
     }
 
-    async fn confirm(
-        &self,
-        version: u64,
-        before: &BTreeMap<String, u64>,
-        status: &Status,
-    ) -> Option<Supervision> {
+    async fn confirm(&self, version: u64, unverified: Vec<String>, status: &Status) -> Option<Supervision> {
         self.node.log.confirm_config(version, AUTHOR).await.ok()?;
-        let after = self.successes().await;
-        let has_served =
-            |name: &String| after.get(name).zip(before.get(name)).is_some_and(|(now, then)| now > then);
-        let names = status.facts.services.iter().map(|service| service.name.clone());
-        let unverified: Vec<String> = names.filter(|name| !has_served(name)).collect();
         let mut why = if unverified.is_empty() {
             "all services have served clients".to_owned()
         } else {
@@ -192,6 +178,37 @@ impl Supervisor {
         self.node.wait_until(|running| running.made_from.version() >= restored).await;
         Some(Supervision { version, state: SupervisionState::RolledBack, why, unverified: Vec::new() })
     }
+}
+
+fn of_servers(services: &[ServiceStats]) -> ServerCounts {
+    let mut counts = ServerCounts::new();
+    for service in services {
+        for server in service.servers.iter().filter(|server| !server.unmeasured) {
+            let Figures { total, errors, rate, error_rate, .. } = server.figures;
+            let is_failing = 2.0 * error_rate > rate;
+            counts.insert((service.name.clone(), server.name.clone()), Counts { total, errors, is_failing });
+        }
+    }
+    counts
+}
+
+/// The services that have served no client between two readings.
+fn unverified(before: &[ServiceStats], after: &[ServiceStats], status: &Status) -> Vec<String> {
+    let [before, after] = [before, after].map(successes);
+    let has_served = |name: &str| after.get(name).zip(before.get(name)).is_some_and(|(now, then)| now > then);
+    let names = status.facts.services.iter().map(|service| &service.name);
+    names.filter(|name| !has_served(name)).cloned().collect()
+}
+
+/// The requests or connections of each service that have not failed.
+fn successes(services: &[ServiceStats]) -> BTreeMap<&str, u64> {
+    let count = |figures: &Figures| match figures.responses {
+        // Beside other responses, redirects verify nothing: they may be a loop.
+        Some([0, 0, redirected, ..]) => redirected,
+        Some([switched, ok, ..]) => switched + ok,
+        None => figures.total.saturating_sub(figures.errors),
+    };
+    services.iter().map(|service| (service.name.as_str(), count(&service.figures))).collect()
 }
 
 /// The conditions that come from the clients' votes and the tests of sites.
