@@ -7,7 +7,7 @@ use std::path::{Component, Path};
 
 use percent_encoding::percent_decode;
 
-use super::conditions::{Matcher, Subject};
+use super::conditions::Subject;
 use super::handling::Handling;
 use super::literals::ANY_NAME;
 use super::mounts::{Mount, join};
@@ -83,12 +83,17 @@ impl<T: Target> Reach<'_, T> {
         Ok(())
     }
 
-    /// Whether an exception of `matcher` opens the request's path as a route of its fallback `script`.
+    /// Whether an exception opens the request's path as a route of `script`, which has another path.
     ///
-    /// An exception for files does not. A missing file would lead to the script, which can take any page from the query.
-    pub(super) fn opens_route(&self, matcher: &Matcher, script: &Script, buffer: &mut Vec<u8>) -> bool {
+    /// An exception for files does not. The script gets missing files, and can take any page from the query.
+    pub(super) fn opens_route(
+        &self,
+        script: &Script,
+        buffer: &mut Vec<u8>,
+        is_exempt: impl Fn(&Subject<'_>) -> bool,
+    ) -> bool {
         let subject = self.subject();
-        if script.is_among_files || !holds_for_all_readings(&subject, buffer, |it| matcher.exempts(it)) {
+        if script.is_among_files || !holds_for_all_readings(&subject, buffer, &is_exempt) {
             return false;
         }
         // An exception that holds in any directory is for a kind of file.
@@ -96,7 +101,7 @@ impl<T: Target> Reach<'_, T> {
         let prefix = self.handling.root_and_prefix(self.variables).map_or(&[][..], |(_, prefix)| prefix);
         let elsewhere = [prefix, b"/", ANY_NAME.as_bytes(), b"/", name].concat();
         Reading::Literal.read(&elsewhere, buffer);
-        !matcher.exempts(&Subject { path: buffer, ..subject })
+        !is_exempt(&Subject { path: buffer, ..subject })
     }
 
     /// The route that a front script finds behind its own name. Symfony and Laravel take both `/index.php/admin` and

@@ -71,7 +71,8 @@ impl<T: Target> Policies<T> {
         }
         // A front script serves all routes, so an exception for one of them would otherwise never apply.
         if script.is_fallback {
-            let is_exempt = |at: &usize| reach.opens_route(&self.entries[*at].matcher, script, buffer);
+            let is_exempt =
+                |at: &usize| reach.opens_route(script, buffer, |it| self.entries[*at].matcher.exempts(it));
             *found = found.without(found.without(before).positions().filter(is_exempt).collect());
         }
         let Some(route) = reach.hidden_route(script) else { return Ok(()) };

@@ -94,14 +94,14 @@ impl<T: Target> Search<'_, T> {
         for file in script.names() {
             self.add_paths(found, file, choice, buffer)?;
         }
-        if script.is_fallback {
+        if script.is_fallback || !script.path_info.encoded().is_empty() {
             self.add_closed_routes(found, script, buffer)?;
         }
         let Some(route) = self.reach.hidden_route(script) else { return Ok(()) };
         self.add_target(found, &Subject { path: &route, ..self.reach.subject() }, Chosen::default(), buffer)
     }
 
-    /// Adds the restrictions of a fallback script whose `unless` has the request's path, but only as that of a file.
+    /// Adds the restrictions of a script that exempt the request's path only as that of a file, as `.css` does `/a.php/b.css`.
     fn add_closed_routes(
         &self,
         found: &mut RuleSet,
@@ -109,11 +109,11 @@ impl<T: Target> Search<'_, T> {
         buffer: &mut Vec<u8>,
     ) -> Result<(), Denial> {
         for restriction in self.others() {
-            let matcher = self.matcher(restriction);
+            let is_exempt = |subject: &Subject<'_>| self.exempts(restriction, subject, RuleSet::default());
             let hides_name = restriction.demand == Demand::Nobody && restriction.scope == Scope::Paths;
             if hides_name
-                || !holds_for_all_readings(&self.reach.subject(), buffer, |sent| matcher.exempts(sent))
-                || self.reach.opens_route(matcher, script, buffer)
+                || !holds_for_all_readings(&self.reach.subject(), buffer, is_exempt)
+                || self.reach.opens_route(script, buffer, is_exempt)
             {
                 continue;
             }

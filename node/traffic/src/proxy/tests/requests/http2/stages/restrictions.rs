@@ -222,7 +222,7 @@ fn an_exception_gets_its_own_files_and_a_catch_all_covers_none() {
 }
 
 #[test]
-fn an_exception_for_files_does_not_open_the_fallback_script() {
+fn an_exception_for_files_opens_no_script() {
     let top = tree();
     fs::write(top.path().join("v1/index.php"), "").unwrap();
     let application = "files = '@/v1', scripts = '/index.php', fallback = '/index.php'";
@@ -231,12 +231,26 @@ fn an_exception_for_files_does_not_open_the_fallback_script() {
     for (keys, refusal) in [
         (format!("rule = [{{ {application} }}]\npolicy = [{{ {login} }}]"), 401),
         (format!("rule = [{{ {application}, {login} }}, {{ {application} }}]"), 401),
+        (
+            format!(
+                "rule = [{{ path_regex = '^/(open|plan|hook)', {application} }}, {{ path_ends = '.css', {application} }}, \
+                 {{ {application}, basic_auth = '@/users' }}]"
+            ),
+            401,
+        ),
         (format!("rule = [{{ {unless}, respond = 403 }}, {{ {application} }}]"), 403),
     ] {
         let pair = site_in(&top, &keys);
         assert_eq!(get(&pair, "/open/a.txt", "").body, "open/a.txt");
-        for path in ["/open/missing?p=1", "/open/x/", "/open/.git", "/plan.html/x", "/a.css", "/users/1.css"]
-        {
+        for path in [
+            "/open/missing?p=1",
+            "/open/x/",
+            "/open/.git",
+            "/plan.html/x",
+            "/a.css",
+            "/users/1.css",
+            "/index.php/a.css",
+        ] {
             assert_eq!(get(&pair, path, "").status(), refusal, "{path} with {keys}");
         }
         assert_eq!(response(&mut pair.request(&head("POST /plan.html", ""))).status(), refusal);
