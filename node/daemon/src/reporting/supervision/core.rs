@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cygnet_base::time::Time;
+use cygnet_config::model::ClusterConfig;
 
 /// A service must be down for this long, because a changed virtual address needs an election.
 const DOWN_FOR: Duration = Duration::from_secs(5);
@@ -29,6 +30,18 @@ pub(super) fn successors(
     } else {
         Vec::new()
     }
+}
+
+/// The services that are new or edited, and those that their rules and routes lead to.
+pub(super) fn changed_services(old: &ClusterConfig, new: &ClusterConfig) -> BTreeSet<String> {
+    let former = old.services_by_name();
+    let mut names = BTreeSet::new();
+    for service in new.services.iter().filter(|it| former.get(it.name.as_str()).is_none_or(|old| old != it)) {
+        names.insert(service.name.clone());
+        names.extend(service.rules.iter().filter_map(|rule| rule.service.clone()));
+        names.extend(service.routes.iter().map(|route| route.service.clone()));
+    }
+    names
 }
 
 /// The requests or connections of a server, and how many of them have failed.
@@ -68,14 +81,22 @@ impl Core {
     }
 
     /// A reason against [`Decision::Confirm`]. On a quiet site, a broken server fails too few clients for the verdict.
-    pub(super) fn broken_server(&self, before: &ServerCounts, after: &ServerCounts) -> Option<String> {
+    ///
+    /// The `changed` services count whatever their state was: a verdict outlasts the rollback of an earlier attempt.
+    pub(super) fn broken_server(
+        &self,
+        changed: &BTreeSet<String>,
+        before: &ServerCounts,
+        after: &ServerCounts,
+    ) -> Option<String> {
         after.iter().find_map(|(names @ (service, server), now)| {
             let then = before.get(names).copied().unwrap_or_default();
             let errors = now.errors.saturating_sub(then.errors);
             // Failed connects count only as errors.
             let total = now.total.saturating_sub(then.total).max(errors);
-            let is_broken = errors >= ERRORS_MIN && 2 * errors > total && !then.is_failing;
-            (is_broken && self.working.contains(service))
+            let is_broken = errors >= ERRORS_MIN && 2 * errors > total;
+            let has_worked = self.working.contains(service) && !then.is_failing;
+            (is_broken && (has_worked || changed.contains(service)))
                 .then(|| format!("server {server} of {service} has failed {errors} of {total} requests"))
         })
     }
@@ -102,7 +123,7 @@ mod tests {
                 Counts { total, errors, is_failing },
             )])
         };
-        let why = core.broken_server(&ServerCounts::new(), &counts("web", 3, 2, false));
+        let why = core.broken_server(&BTreeSet::new(), &ServerCounts::new(), &counts("web", 3, 2, false));
         assert_eq!(why.unwrap(), "server s3 of web has failed 2 of 3 requests");
         for (before, after) in [
             (counts("web", 9, 9, false), counts("web", 10, 10, false)),
@@ -110,7 +131,19 @@ mod tests {
             (counts("web", 9, 9, true), counts("web", 20, 20, true)),
             (counts("new", 0, 0, false), counts("new", 9, 9, true)),
         ] {
-            assert_eq!(core.broken_server(&before, &after), None, "{after:?}");
+            assert_eq!(core.broken_server(&BTreeSet::new(), &before, &after), None, "{after:?}");
+        }
+        let site = |rules: &str| {
+            let text = format!(
+                "[[site]]\nnames = ['web']\ntls = false\nservers = ['10.0.0.1:80']\nrule = [{rules}]"
+            );
+            cygnet_config::parse_cluster(&text, "c.toml").unwrap()
+        };
+        assert!(changed_services(&site(""), &site("")).is_empty());
+        let changed = changed_services(&site(""), &site("{ path = '/api', servers = ['10.0.0.2:80'] }"));
+        for service in ["web", "web-api"] {
+            let (before, after) = (counts(service, 9, 9, true), counts(service, 20, 20, true));
+            assert!(core.broken_server(&changed, &before, &after).is_some(), "{service}");
         }
     }
 

@@ -16,11 +16,12 @@ use axum::routing::get;
 use cygnet_base::clock::unix_ms;
 use cygnet_base::events::{ConditionKind, Severity};
 use cygnet_base::names::FirstNames;
+use cygnet_config::model::ClusterConfig;
 use cygnet_ha::state::ReturnConfig;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use self::core::{Core, Counts, Decision, ServerCounts, successors};
+use self::core::{Core, Counts, Decision, ServerCounts, changed_services, successors};
 
 use super::stats::Statistics;
 use super::status::Status;
@@ -91,10 +92,13 @@ impl Supervisor {
         Ok(supervision)
     }
 
-    fn services_of(&self, version: u64) -> BTreeSet<String> {
+    fn model_of(&self, version: u64) -> Arc<ClusterConfig> {
         let replicated = Arc::clone(&self.node.replicated.borrow());
-        let cluster = replicated.configuration.get(version).and_then(|it| parsed::peek(&it.text));
-        cluster.iter().flat_map(|it| &it.services).map(|service| service.name.clone()).collect()
+        replicated.configuration.get(version).and_then(|it| parsed::peek(&it.text)).unwrap_or_default()
+    }
+
+    fn services_of(&self, version: u64) -> BTreeSet<String> {
+        self.model_of(version).services.iter().map(|service| service.name.clone()).collect()
     }
 
     /// `None` unless this version waits for its confirmation.
@@ -120,7 +124,9 @@ impl Supervisor {
                 Decision::Wait => None,
                 Decision::Confirm => {
                     let after = self.figures().await;
-                    match core.broken_server(&of_servers(&before), &of_servers(&after)) {
+                    let changed =
+                        aside(|| changed_services(&self.model_of(version - 1), &self.model_of(version)));
+                    match core.broken_server(&changed, &of_servers(&before), &of_servers(&after)) {
                         Some(why) => self.roll_back(version, why).await,
                         None => self.confirm(version, unverified(&before, &after, &status), &status).await,
                     }
