@@ -160,6 +160,36 @@ fn a_rule_or_a_login_that_leads_all_requests_to_dead_servers_is_refused() {
 }
 
 #[test]
+fn some_paths_lose_their_working_servers_only_with_force() {
+    let mut user = User::ordinary();
+    let (_bound, dead) = closed_port();
+    let app = server("app");
+    user.serve(&user.site(app));
+    for edited in [
+        format!("{}rule = [{{ path = '/api', servers = ['{dead}'] }}]\n", user.site(app)),
+        with_servers(&user, &format!("rule = [{{ path = '/api', servers = ['{app}'] }}]")),
+    ] {
+        user.write("site.toml", &edited);
+        assert_fails(&user.cygnet("config apply --yes"), 6, &["would leave no server"]);
+    }
+    user.write("site.toml", &with_servers(&user, "rule = [{ redirect = 'https://example.org{uri}' }]"));
+    assert!(user.cygnet("config apply --yes").ok());
+}
+
+#[test]
+fn a_remedy_names_a_shared_file_as_the_operator_does() {
+    let mut user = User::ordinary();
+    let app = server("app");
+    user.write("staff", PASSWORDS);
+    user.serve(&user.site(app));
+    let rules = format!(
+        "{{ path = '/api/a', basic_auth = 'shared:staff' }}, {{ path = '/api', servers = ['{app}'] }}"
+    );
+    user.write("site.toml", &format!("{}rule = [{rules}]\n", user.site(app)));
+    assert_fails(&user.cygnet("reload"), 1, &["basic_auth = \"shared:staff\""]);
+}
+
+#[test]
 fn a_password_file_is_no_response() {
     let mut user = User::ordinary();
     user.write("staff", PASSWORDS);

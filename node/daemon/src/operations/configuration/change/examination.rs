@@ -86,6 +86,14 @@ fn of_files(manager: &ConfigManager, change: &Change) -> Vec<Finding> {
     findings.extend(served_sources(change));
     findings.sort_by_key(|finding| Reverse(finding.kind));
     findings.truncate(PROBLEMS_MAX);
+    // A remedy can be a line to paste, which must not name the node's copy of a shared file.
+    for file in used(&change.new) {
+        let Some(copy) = file.copy_in(state_dir) else { continue };
+        for Finding { problem, .. } in &mut findings {
+            problem.remedy =
+                problem.remedy.replace(&*copy.to_string_lossy(), &file.without_digest().to_string());
+        }
+    }
     // A stored version has run, and cannot be corrected. So the way back must stay open.
     if change.origin == Origin::Rollback {
         findings.iter_mut().for_each(|finding| finding.kind = finding.kind.min(Kind::Harm));

@@ -1,7 +1,7 @@
 //! Finds the clients that a change leads to another service, as in a switch from blue to green. Pure.
 
 use cygnet_config::is_narrower;
-use cygnet_config::model::{Conditions, Listed, Service};
+use cygnet_config::model::{Conditions, Rule, Service};
 
 /// The clients or requests that one rule or route takes.
 #[derive(PartialEq)]
@@ -26,14 +26,23 @@ fn ways(service: &Service) -> Vec<(Selector<'_>, &str)> {
         ways.push((selector, route.service.as_str()));
     }
     for rule in service.rules.iter().filter(|rule| rule.forwards() && !rule.on_demand) {
-        let below_root = Conditions { path: vec![Listed::Value("/".to_owned())], ..Conditions::default() };
-        let takes_all =
-            (rule.when == Conditions::default() || rule.when == below_root) && rule.unless.is_empty();
-        let selector = if takes_all { Selector::Rest } else { Selector::Requests(&rule.when) };
+        let selector = if takes_all(rule) { Selector::Rest } else { Selector::Requests(&rule.when) };
         ways.push((selector, rule.service.as_deref().unwrap_or(&service.name)));
     }
     ways.push((Selector::Rest, &service.name));
     ways
+}
+
+fn takes_all(rule: &Rule) -> bool {
+    is_narrower(&Conditions::default(), &rule.when) && rule.unless.is_empty()
+}
+
+/// Whether the requests that no rule takes have had servers, and have none any more.
+pub(super) fn strands_clients(old: &Service, new: &Service) -> bool {
+    let has_rest = |service: &Service| {
+        service.routes.is_empty() && !service.rules.iter().any(|rule| takes_all(rule) && rule.has_action())
+    };
+    !old.servers.is_empty() && new.servers.is_empty() && has_rest(old) && has_rest(new)
 }
 
 fn login_service(service: &Service) -> Option<&str> {

@@ -156,7 +156,8 @@ impl Servers {
         Some(match (self.after().any(Tried::may_serve), names.is_empty()) {
             (true, true) => "would leave only backups".to_owned(),
             (true, false) => format!("would leave only backups, and not {}: {reason}", FirstNames(&names)),
-            (false, _) => format!("would leave no server, not even {}: {reason}", FirstNames(&names)),
+            (false, true) => "would leave no server for the requests that match no rule".to_owned(),
+            (false, false) => format!("would leave no server, not even {}: {reason}", FirstNames(&names)),
         })
     }
 

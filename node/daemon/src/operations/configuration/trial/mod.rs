@@ -223,7 +223,7 @@ fn reach(server: &Server) -> impl PartialEq {
 
 fn needs_trial(old: Option<&Service>, new: &Service) -> bool {
     match old {
-        _ if new.servers.is_empty() => false,
+        _ if new.servers.is_empty() => old.is_some_and(|old| diversions::strands_clients(old, new)),
         None => new.check.is_some(),
         Some(old) => !has_same_check(old, new) || all_servers(old).map(reach).ne(all_servers(new).map(reach)),
     }
