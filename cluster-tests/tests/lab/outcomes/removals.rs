@@ -72,6 +72,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("hook.verify", "only queries of a cloud use it"),
     ("hook.secret", "only events use it"),
     ("service.check.sentinel_password", "it is read like service.check.password"),
+    ("service.http.downloads", "they are watched like service.rule.files"),
     ("service.listen", "a client that cannot open a Unix socket never reaches the node"),
     ("service.policy.response_file", "the path is only compared"),
     ("service.rule.link_targets", "they are watched like service.rule.files"),

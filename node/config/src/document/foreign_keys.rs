@@ -99,6 +99,8 @@ fn web_feature(key: &str) -> Option<&'static str> {
         "fastcgi_param" => "write fastcgi = { params = { NAME = \"value\" } } in a rule with `scripts`",
         "types" | "mime_types" | "charset" => "write `media_types` in a rule with `files`",
         "disable_symlinks" | "follow_symlinks" => "write `link_targets` in a rule with `files`",
+        "autoindex" | "browse" => "write listing = true in a rule with `files`",
+        "internal" => "write `downloads` in the table `http` (docs/web/files.md)",
         "gzip_static" | "brotli_static" => "write precompressed = [\"br\", \"gzip\"] in a rule with `files`",
         "gzip" | "gzip_types" | "brotli" | "encode" | "compression" => {
             "write compress = true, or a list of media types, in the table `http` or a rule; it uses gzip"

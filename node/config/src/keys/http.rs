@@ -15,8 +15,8 @@ use crate::model::{
 use crate::text::problem::{Fault, shortened, wrong_type};
 use crate::values::http_values::{LOGGED_HEADERS_MAX, list};
 use crate::values::{
-    boolean, duration, duration_or_never, host_values, http_values as http, integer, request_rate, template,
-    text_of,
+    boolean, duration, duration_or_never, host_values, http_values as http, integer, request_rate,
+    static_files, template, text_of,
 };
 
 const MILLISECOND: Duration = Duration::from_millis(1);
@@ -303,6 +303,15 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     pages = { 503 = "/etc/cygnet/sorry.html" }
     pages = http::pages, default: Some("one line of text"), shape: Some(Shape::Map(&Shape::Text)),
         inheritable: true;
+
+    /// The directories from which a server can have a file sent, with `X-Accel-Redirect` or `X-Sendfile` (docs/web/files.md).
+    /// Values: a table of up to 16 paths, as the header has them, each with the absolute path of a directory that each node has; or a list of such directories.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// Clients cannot request these files themselves. A response that names any other file gets status 502.
+    ///
+    ///     downloads = { "/protected" = "/srv/app/private" }
+    downloads = static_files::downloads, shape: Some(Shape::AnyOf(&[Shape::TEXTS, Shape::Map(&Shape::Text)]));
 
     /// Limits how many requests one client may send within a period.
     /// Values: `"COUNT/PERIOD"`, with 1 to 10000 requests and a period of 1 s to 1 h.

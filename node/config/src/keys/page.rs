@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use toml::Value;
 use toml::de::DeValue;
 
-use super::{InDiff, Key, Mask, Shape, Show, keys, put};
+use super::{InDiff, Key, Mask, Shape, keys, put};
 use crate::limits::PAGE_USERS_MAX;
 use crate::model::Page;
 use crate::text::problem::{Fault, shortened, wrong_type};
@@ -56,13 +55,6 @@ pub(crate) const PAGE: &[Key<Page>] = keys! {
     ///     tls = { certificate = "/etc/cygnet/lb.pem" }
     tls, default: Some("none; required"), shape: Some(Shape::AnyOf(&[Shape::Table("page.tls"), Shape::False]));
 };
-
-impl Show for BTreeMap<String, String> {
-    fn show(&self) -> Option<Value> {
-        let entries = self.iter().map(|(name, text)| (name.clone(), text.as_str().into()));
-        (!self.is_empty()).then(|| Value::Table(entries.collect()))
-    }
-}
 
 fn users(value: &DeValue<'_>) -> Result<BTreeMap<String, String>, Fault> {
     let remedy = "write users = { anna = \"HASH\" }, with the hash from `cygnet access hash anna`";

@@ -223,14 +223,31 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///     link_targets = ["/srv/app/shared/uploads"]
     link_targets = static_files::link_targets;
 
+    /// Serves the files and directories with these names, although they begin with a dot.
+    /// Values: up to 64 names, without directories or wildcards.
+    ///
+    ///     files = "/srv/mirror"
+    ///     dot_files = [".treeinfo", ".discinfo"]
+    dot_files = static_files::dot_files, default: Some("only `.well-known`");
+
+    /// Lists the entries of a directory that has no index.
+    /// Values: `true` or `false`.
+    ///
+    /// A client sees only the entries that it could fetch.
+    ///
+    ///     files = "/srv/mirror"
+    ///     listing = true
+    listing = boolean;
+
     /// The response if `files` has no such file.
     /// Values: a file below that directory, for paths without an extension and requests that accept `text/html`; or `"servers"`.
     ///
-    /// A file that `scripts` lists runs, for every path and method. `"/index.php{path}"` also passes the path as `PATH_INFO`.
+    /// A file that `scripts` lists runs, for every path and method. `"/index.php{path}"` also passes the path as `PATH_INFO`,
+    /// and `"/index.php?q={path}"` in the query (docs/reference/fastcgi.md).
     ///
     ///     files = "/srv/www"
     ///     fallback = "/index.html"
-    fallback = http::fallback, default: Some("status 404");
+    fallback = static_files::fallback, default: Some("status 404");
 
     /// Runs these scripts on the rule's servers, which get FastCGI instead of HTTP (docs/web/php.md).
     /// Values: paths below the directory, each with at most one wildcard: `*` within a name, or `**` across directories.
@@ -441,6 +458,7 @@ impl Show for Fallback {
     fn show(&self) -> Option<Value> {
         match self {
             Self::File(path) => path.show(),
+            Self::Script(path, query) => format!("{path}{query}").show(),
             Self::Servers => Some("servers".into()),
         }
     }

@@ -1,6 +1,7 @@
 //! Converts model values back to TOML values.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -58,7 +59,7 @@ impl<T: Show> Show for Vec<T> {
     }
 }
 
-impl<T: Show> Show for BTreeMap<u16, T> {
+impl<K: Display, T: Show> Show for BTreeMap<K, T> {
     fn show(&self) -> Option<Value> {
         let entries = self.iter().filter_map(|(key, value)| Some((key.to_string(), value.show()?)));
         (!self.is_empty()).then(|| Value::Table(entries.collect()))

@@ -86,4 +86,25 @@ pub struct FallbackScript<'a> {
     pub path: &'a str,
     /// Whether it gets the request's path as `PATH_INFO`.
     pub has_path_info: bool,
+    /// `None` if it gets the request's query.
+    pub query: Option<&'a FallbackQuery>,
+}
+
+/// The query that `fallback` gives its script.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FallbackQuery {
+    /// Without the `?`. Its only variables are `{path}` and groups.
+    pub text: Template,
+    /// Whether the request's own query follows it.
+    pub keeps_rest: bool,
+}
+
+/// Formats the query as in the cluster file, with its `?`.
+impl fmt::Display for FallbackQuery {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.text.0.is_empty() {
+            write!(out, "?{}", self.text)?;
+        }
+        if self.keeps_rest { Ok(()) } else { out.write_str("?") }
+    }
 }

@@ -64,6 +64,8 @@ pub struct Http {
     pub merge_slashes: bool,
     /// The files for the bodies of Cygnet's own responses, by status.
     pub pages: BTreeMap<u16, PathBuf>,
+    /// The directories from which a server can have a file sent, by the path that stands for each in its header.
+    pub downloads: BTreeMap<String, PathBuf>,
     /// The request rate limit for each client.
     pub request_rate: Option<ClientRate>,
     /// The status of a request beyond any `request_rate`.
@@ -140,6 +142,7 @@ impl Default for Http {
             refuse_trace: false,
             merge_slashes: false,
             pages: BTreeMap::new(),
+            downloads: BTreeMap::new(),
             request_rate: None,
             rate_status: 429,
             max_body: None,
@@ -256,7 +259,7 @@ pub enum HttpFile {
     Passwords,
     /// The entries of a condition.
     List(ListOf),
-    /// The directory of `files`.
+    /// A directory whose files are sent.
     Root,
 }
 

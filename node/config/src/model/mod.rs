@@ -41,7 +41,7 @@ pub use check::{
 pub use cygnet_netlink::wire::PortRange;
 pub use dsr::{Direct, DsrBinding};
 pub use edit::{Change, HeaderEdit};
-pub use fastcgi::{FallbackScript, FastCgi, ScriptPattern};
+pub use fastcgi::{FallbackQuery, FallbackScript, FastCgi, ScriptPattern};
 pub use forward::{DataPath, Forward};
 pub use hook::{DEFAULT_HOOK_TIMEOUT, DEFAULT_RETRY_FOR, HOOK, Hook, HookKind, Trigger};
 pub use hostname::{AddressFamily, Dns, HostName, Resolve, host_names};

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use ipnet::IpNet;
 
 use super::{
-    Auth, ByteSize, ClientRate, Compress, FallbackScript, FastCgi, HeaderEdit, HttpFile, ScriptPattern,
-    Template,
+    Auth, ByteSize, ClientRate, Compress, FallbackQuery, FallbackScript, FastCgi, HeaderEdit, HttpFile,
+    ScriptPattern, Template,
 };
 
 /// The prefix of a file in a condition's list.
@@ -42,6 +42,10 @@ pub struct Rule {
     pub precompressed: Vec<String>,
     /// The other directories into which symbolic links may lead.
     pub link_targets: Vec<PathBuf>,
+    /// The names with a leading dot that are served.
+    pub dot_files: Vec<String>,
+    /// Whether a directory without an index gets a list of its entries.
+    pub listing: bool,
     /// The response if there is no such file; `None` for status 404.
     pub fallback: Option<Fallback>,
     /// The scripts that run on the rule's servers, over FastCGI.
@@ -126,10 +130,14 @@ impl Rule {
     /// The `fallback`, if it is one of `scripts`.
     #[must_use]
     pub fn fallback_script(&self) -> Option<FallbackScript<'_>> {
-        let Some(Fallback::File(file)) = &self.fallback else { return None };
+        let (file, query) = match self.fallback.as_ref()? {
+            Fallback::File(file) => (file, None),
+            Fallback::Script(file, query) => (file, Some(query)),
+            Fallback::Servers => return None,
+        };
         let script = match file.strip_suffix("{path}") {
-            Some(path) => FallbackScript { path, has_path_info: true },
-            None => FallbackScript { path: file, has_path_info: false },
+            Some(path) => FallbackScript { path, has_path_info: true, query },
+            None => FallbackScript { path: file, has_path_info: false, query },
         };
         self.lists_script(script.path).then_some(script)
     }
@@ -190,7 +198,8 @@ impl Rule {
         let login = self.own_auth().and_then(|auth| auth.login.as_ref());
         let urls = self.rewrite.iter().chain(&self.redirect).chain(login);
         let params = self.fastcgi.params.values().flatten();
-        urls.chain(params).map(Template::last_capture).chain(edits).max().unwrap_or(0)
+        let query = self.fallback_script().and_then(|script| script.query).map(|query| &query.text);
+        urls.chain(params).chain(query).map(Template::last_capture).chain(edits).max().unwrap_or(0)
     }
 
     /// The directories whose files the rule can serve, each with its key.
@@ -405,6 +414,8 @@ pub enum Fallback {
     /// This file below the root, for paths without an extension and requests that accept HTML. A script takes all
     /// requests; see [`Rule::fallback_script`].
     File(String),
+    /// The same for a script that gets another query than the request's.
+    Script(String, FallbackQuery),
     /// That of a server.
     Servers,
 }

@@ -375,7 +375,13 @@ impl Service {
         let proxies = http.trusted_proxies.iter().filter_map(super::Listed::file);
         let proxies = proxies
             .map(|path| ("http.trusted_proxies".to_owned(), HttpFile::List(super::ListOf::Networks), path));
-        pages.chain(passwords).chain(proxies).chain(of_rules).chain(of_policies).collect()
+        let downloads = self.downloads().map(|path| ("http.downloads".to_owned(), HttpFile::Root, path));
+        pages.chain(passwords).chain(proxies).chain(downloads).chain(of_rules).chain(of_policies).collect()
+    }
+
+    /// The directories of `http.downloads`.
+    pub fn downloads(&self) -> impl Iterator<Item = &Path> {
+        self.http.iter().flat_map(|http| http.downloads.values()).map(AsRef::as_ref)
     }
 
     /// The [`Self::http_files`] without the directories, which may be on a mount that hangs.

@@ -81,6 +81,8 @@ fn refuse_contradictions(section: &Section<'_>, rule: &Rule, report: &mut Report
         ("media_types", "files"),
         ("precompressed", "files"),
         ("link_targets", "files"),
+        ("dot_files", "files"),
+        ("listing", "files"),
     ];
     let of_static_files = [("fallback", "files"), ("try_files", "files")];
     let requirements =
@@ -104,6 +106,10 @@ fn refuse_contradictions(section: &Section<'_>, rule: &Rule, report: &mut Report
             let what = "this has no effect in a rule with `files`";
             section.fault(report, key, Fault::new(what, "add fallback = \"servers\", or remove it"));
         }
+    }
+    if matches!(rule.fallback, Some(Fallback::Script(..))) && rule.fallback_script().is_none() {
+        let what = "only a script takes a query, and this file is not in `scripts`";
+        section.fault(report, "fallback", Fault::new(what, "add it to `scripts`, or remove the query"));
     }
     if rule.runs_scripts() {
         refuse_unfit_for_scripts(section, rule, report);

@@ -40,6 +40,16 @@ fn the_settings_are_printed_as_they_were_read_and_the_parameters_are_secrets() {
 }
 
 #[test]
+fn the_query_of_a_fallback_is_printed_as_it_was_read() {
+    for fallback in ["/a.php?q={path}", "/a.php?q={1}&b?", "/a.php?", "/a.php{path}?b=1"] {
+        let text = site(&format!("rule = [{{ {PHP}, path_regex = '/(.*)', fallback = '{fallback}' }}]"));
+        let config = parse_cluster(&text, "c").unwrap();
+        assert!(config.services[0].rules[0].fallback_script().unwrap().query.is_some(), "{fallback}");
+        assert!(to_toml(&config).contains(&format!("\"{fallback}\"")), "{fallback}");
+    }
+}
+
+#[test]
 fn unsafe_and_contradictory_settings_are_refused() {
     let rule = |keys: &str| format!("rule = [{{ {keys} }}]");
     let with_params = |params: &str| rule(&format!("{PHP}, fastcgi.params = {{ {params} }}"));
@@ -52,6 +62,10 @@ fn unsafe_and_contradictory_settings_are_refused() {
         (rule("files = '/srv', fastcgi.root = '/app'"), "no effect without `scripts`"),
         (rule("scripts = '/a.php', fastcgi.root = '/app', fallback = '/b.html'"), "is not in `scripts`"),
         (rule(&format!("{PHP}, fallback = 'servers'")), "name a script"),
+        (rule("files = '/srv', fallback = '/index.html?a'"), "only a script takes a query"),
+        (rule(&format!("{PHP}, fallback = '/a.php?q=$uri&$args'")), "?q={path}"),
+        (rule(&format!("{PHP}, fallback = '/a.php?q={{host}}'")), "no variables but"),
+        (rule(&format!("{PHP}, fallback = '/a.php?q={{1}}'")), "no `path_regex` has such a group"),
         (rule(&format!("{PHP}, respond = 200")), "no effect in a rule with `scripts`"),
         (with_params("SCRIPT_FILENAME = '/a.php'"), "`fastcgi.root`"),
         (with_params("PHP_VALUE = 'a={header.A}'"), "let clients change"),

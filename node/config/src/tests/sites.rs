@@ -282,8 +282,9 @@ fn proxies_that_would_give_a_wrong_client_are_refused() {
 fn the_settings_of_all_stages_are_printed_as_they_were_read() {
     let config = parsed(&site(&format!(
         "http.auth = {{ service = 'api', path = '/a?b', headers = 'X-*', login = '/l?{{url}}' }}
+        http.downloads = {{ '/a/' = '/data/a/', '/' = '/data/b' }}
         http.response_headers = {{ A = [{{ set = '1', errors = false }}, {{ regex = 'a', to = '' }}], B = true }}
-        rule = [{{ path_regex = '(.*)', query = {{ 'a[]' = true }}, rewrite = '/{{1}}', files = '/srv/', try_files = '{{path}}/', media_types.a = 'b/c', link_targets = '/mnt', precompressed = ['br', 'gzip'], compress = false, auth = false }}]
+        rule = [{{ path_regex = '(.*)', query = {{ 'a[]' = true }}, rewrite = '/{{1}}', files = '/srv/', try_files = '{{path}}/', media_types.a = 'b/c', link_targets = '/mnt', dot_files = '.a', listing = true, precompressed = ['br', 'gzip'], compress = false, auth = false }}]
         {API}http.balance = 'request'
         [defaults.http]
         compress = ['text/*']
@@ -304,4 +305,18 @@ fn a_file_name_that_cannot_be_served_gets_a_warning() {
         let warnings = printed(&reported(&parse_cluster(&text, "c").unwrap()));
         assert!(warnings.contains(remedy), "{key}: {warnings}");
     }
+}
+
+#[test]
+fn dot_files_and_downloads_are_plain_names_and_directories() {
+    for name in ["a", ".", "..", ".*", ".a/b", "/.a"] {
+        assert_refused(
+            &site(&format!("rule = [{{ files = '/srv', dot_files = '{name}' }}]")),
+            "begins with a dot",
+        );
+    }
+    assert_refused(&site("rule = [{ path = '/a', listing = true }]"), "no effect without `files`");
+    assert_refused(&site("http.downloads = { a = '/srv' }"), "begin it with `/`");
+    assert_refused(&site("http.downloads = { '/a' = '/srv', '/a/' = '/mnt' }"), "two directories");
+    assert_eq!(parsed(&site("http.downloads = ['/srv/']")), parsed(&site("http.downloads.'/srv' = '/srv'")));
 }

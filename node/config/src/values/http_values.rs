@@ -13,7 +13,7 @@ use toml::de::DeValue;
 
 use super::host_values::host;
 use crate::model::{
-    BasicAuth, ByteSize, Clients, Compress, Fallback, HeaderCondition, HeaderTest, LIST_FILE, ListOf, Listed,
+    BasicAuth, ByteSize, Clients, Compress, HeaderCondition, HeaderTest, LIST_FILE, ListOf, Listed,
     SharedFile,
 };
 use crate::text::problem::{Fault, wrong_type};
@@ -297,18 +297,6 @@ pub(crate) fn compress(value: &DeValue<'_>) -> Checked<Compress> {
 pub(crate) fn directory(value: &DeValue<'_>) -> Checked<PathBuf> {
     let given = text_of(value, usize::MAX, "\"/srv/www\"")?;
     path_text(given.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(&given), PATH_BYTES_MAX)
-}
-
-pub(crate) fn fallback(value: &DeValue<'_>) -> Checked<Fallback> {
-    let given = text_of(value, PATH_BYTES_MAX, "\"/index.html\"")?;
-    if given == "servers" {
-        return Ok(Fallback::Servers);
-    }
-    let file = path(&given).ok().filter(|path| !path.ends_with('/') && !path.contains("/."));
-    file.map(Fallback::File).ok_or_else(|| {
-        let what = format!("{} is not a file below the directory of `files`", quoted(&given));
-        Fault::new(what, "write \"/index.html\", or \"servers\"")
-    })
 }
 
 pub(crate) fn file(value: &DeValue<'_>) -> Checked<PathBuf> {

@@ -1,4 +1,4 @@
-//! Parsers for the keys that accompany `files` in a rule.
+//! Parsers for the keys that accompany `files` in a rule, and for `downloads`.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -6,15 +6,75 @@ use std::path::PathBuf;
 use toml::de::DeValue;
 
 use super::http_values::{LIST_ENTRIES_MAX, directory, list, path, token_text};
-use super::{quoted, text_of};
-use crate::model::TryFile;
+use super::{PATH_BYTES_MAX, quoted, template, text_of};
+use crate::model::{Fallback, FallbackQuery, TryFile};
 use crate::text::problem::{Fault, wrong_type};
 
 /// Maximum number of names in `try_files`. Each costs system calls in every request for a missing file.
 pub const TRY_FILES_MAX: usize = 8;
 /// Maximum number of `link_targets` of one rule.
 pub const LINK_TARGETS_MAX: usize = 16;
+/// Maximum number of names in `dot_files`.
+pub const DOT_FILES_MAX: usize = 64;
+/// Maximum number of directories in `downloads`.
+pub const DOWNLOADS_MAX: usize = 16;
 const ENTRY_BYTES_MAX: usize = 255;
+
+pub(crate) fn fallback(value: &DeValue<'_>) -> Result<Fallback, Fault> {
+    let given = text_of(value, PATH_BYTES_MAX, "\"/index.html\"")?;
+    if given == "servers" {
+        return Ok(Fallback::Servers);
+    }
+    let (file, query) = given.split_at(given.find('?').unwrap_or(given.len()));
+    let file = path(file).ok().filter(|path| !path.ends_with('/') && !path.contains("/."));
+    let file = file.ok_or_else(|| {
+        let what = format!("{} is not a file below the directory of `files`", quoted(&given));
+        Fault::new(what, "write \"/index.html\", or \"servers\"")
+    })?;
+    if query.is_empty() {
+        return Ok(Fallback::File(file));
+    }
+    let before_mark = query.strip_suffix('?');
+    let text = template::fallback_query(before_mark.unwrap_or(query).get(1..).unwrap_or_default())?;
+    Ok(Fallback::Script(file, FallbackQuery { text, keeps_rest: before_mark.is_none() }))
+}
+
+pub(crate) fn dot_files(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
+    list(value, DOT_FILES_MAX, |entry| {
+        let name = text_of(entry, ENTRY_BYTES_MAX, "\".treeinfo\"")?;
+        let is_name = name.starts_with('.') && !name.contains('/') && path(&format!("/{name}")).is_ok();
+        if !is_name {
+            let what = format!("{} is not a name that begins with a dot", quoted(&name));
+            let remedy = r#"write each name without a directory or a wildcard, as in [".treeinfo"]"#;
+            return Err(Fault::new(what, remedy));
+        }
+        Ok(name)
+    })
+}
+
+/// Parses a table of paths with their directories, or a list of directories that stand for themselves.
+pub(crate) fn downloads(value: &DeValue<'_>) -> Result<BTreeMap<String, PathBuf>, Fault> {
+    let Some(table) = value.as_table() else {
+        let directories = list(value, DOWNLOADS_MAX, directory)?;
+        return directories.into_iter().map(|it| Ok((download_path(&it.to_string_lossy())?, it))).collect();
+    };
+    if table.len() > DOWNLOADS_MAX {
+        let what = format!("{} entries, and {DOWNLOADS_MAX} is the limit", table.len());
+        return Err(Fault::new(what, "remove some"));
+    }
+    let mut directories = BTreeMap::new();
+    for (key, value) in table {
+        let key: &str = key.get_ref();
+        if directories.insert(download_path(key)?, directory(value.get_ref())?).is_some() {
+            return Err(Fault::new(format!("the path {} has two directories", quoted(key)), "remove one"));
+        }
+    }
+    Ok(directories)
+}
+
+fn download_path(given: &str) -> Result<String, Fault> {
+    path(given.strip_suffix('/').filter(|rest| !rest.is_empty()).unwrap_or(given))
+}
 
 pub(crate) fn try_files(value: &DeValue<'_>) -> Result<Vec<TryFile>, Fault> {
     list(value, TRY_FILES_MAX, |entry| try_file(&text_of(entry, ENTRY_BYTES_MAX, "\"{path}.html\"")?))
