@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use toml::de::DeValue;
 
-use super::{InDiff, Key, Mask, Shape, keys, put};
+use super::{InDiff, Key, Mask, Shape, Show, keys, put};
 use crate::limits::PAGE_USERS_MAX;
 use crate::model::Page;
 use crate::text::problem::{Fault, shortened, wrong_type};
