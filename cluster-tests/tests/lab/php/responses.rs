@@ -48,6 +48,32 @@ fn a_broken_response_never_looks_complete() -> Result<()> {
 }
 
 #[test]
+fn a_script_has_a_protected_file_sent_and_goes_on_with_its_work() -> Result<()> {
+    enter::lab(|| {
+        write("../private/a.pdf", "an invoice")?;
+        let _running = start(&[], &format!("http.downloads.'/private' = '/run/lab/private'\n{}", rule()))?;
+        for (name, header) in [
+            ("accel", "X-Accel-Redirect: /private/a.pdf"),
+            ("sendfile", "X-Sendfile: /run/lab/private/a.pdf"),
+        ] {
+            let code = format!("header('Content-Type: application/pdf'); header('{header}'); echo 'unused';");
+            let whole = run(name, &code)?;
+            ensure!(whole.body == "an invoice" && !whole.head.contains("private"), "{whole:?}");
+            ensure!(whole.header("Content-Type") == Some("application/pdf"), "{whole:?}");
+            let part = client::send(SITE, &format!("GET /{name}.php"), &["Range: bytes=3-"], b"")?;
+            ensure!(part.status == 206 && part.body == "invoice", "{part:?}");
+            let posted = client::send(SITE, &format!("POST /{name}.php"), &[], &client::numbers(300_000))?;
+            ensure!(posted.body == "an invoice", "{posted:?}");
+        }
+        let late = "header('X-Sendfile: /private/a.pdf'); flush(); usleep(200000); touch('done');";
+        ensure!(run("late", late)?.body == "an invoice");
+        wait::until(LIMIT, "the end of the script", || {
+            Ok(Path::new(ROOT).join("done").exists().then_some(()))
+        })
+    })
+}
+
+#[test]
 fn a_malformed_header_line_is_dropped_and_logged() -> Result<()> {
     enter::lab(|| {
         let (_pool, node) = start(&[], &rule())?;

@@ -244,3 +244,93 @@ fn a_switched_link_reaches_php_and_the_node_need_not_read_a_script() -> Result<(
         expect(&[("/", "/v2/index.php")])
     })
 }
+
+#[test]
+fn a_fallback_gets_its_query_and_restrictions_see_it() -> Result<()> {
+    enter::lab(|| {
+        let scripts = format!("files = '{ROOT}', scripts = '/*.php'");
+        let keys = format!(
+            "policy = [{{ query.q = '/secret', deny = true }}, {{ uri_regex = 'id=closed', deny = true }}]
+            rule = [
+                {{ query.q = '/gone', respond = 410 }},
+                {{ path_is = '/index.php', method = 'PUT', respond = 403 }},
+                {{ path = '/only', {scripts}, fallback = '/index.php?q={{path}}?' }},
+                {{ path_regex = '^/wiki/(.*)', {scripts}, fallback = '/index.php{{path}}?id={{1}}' }},
+                {{ path_regex = '^/old/(.*)', rewrite = '/{{1}}?old=1', {scripts}, fallback = '/index.php?q={{path}}' }},
+                {{ {scripts}, fallback = '/index.php?q={{path}}' }},
+            ]"
+        );
+        let _running = start(&["index.php"], &keys)?;
+        for (target, expected) in [
+            ("/a/b", "q=/a/b"),
+            ("/a%20b&q=c+d?e=1", "q=/a%20b%26q%3Dc%2Bd&e=1"),
+            ("/?e=1", "e=1"),
+            ("/index.php/a?e=1", "e=1"),
+            ("/only/a?q=/b", "q=/a"),
+            ("/wiki/start?do=edit", "id=start&do=edit"),
+            ("/old/a?e=1", "q=/a&old=1&e=1"),
+        ] {
+            let report = get(target)?.report()?;
+            let params = &report["params"];
+            ensure!(
+                params["QUERY_STRING"] == expected && params["REQUEST_URI"] == target,
+                "{target}: {params}"
+            );
+        }
+        expect(&[
+            ("/wiki/start", "/index.php /wiki/start"),
+            ("/secret", "403"),
+            ("/%73ecret", "403"),
+            ("/only/secret", "403"),
+            ("/old/secret", "403"),
+            ("/wiki/closed", "403"),
+            ("/gone", "410"),
+            ("/only/gone", "410"),
+        ])
+    })
+}
+
+/// No package has Nextcloud, so this has only the layout of its directory.
+#[test]
+fn the_guide_for_nextcloud_runs_its_entry_points_and_hides_its_data() -> Result<()> {
+    enter::lab(|| {
+        let guide = include_str!("../../../../docs/web/php.md");
+        let section = guide.split("## Nextcloud").nth(1).unwrap_or_default();
+        let keys = section.split("php-fpm.sock\"]\n").nth(1).unwrap_or_default().split("```").next();
+        let keys = keys.unwrap_or_default().replace("/var/www/nextcloud", ROOT);
+        for file in ["core/js/a.mjs", "data/anna/files/a.txt", "config/config.php", "occ", "3rdparty/a.js"] {
+            write(file, "content")?;
+        }
+        let scripts = [
+            "index.php",
+            "remote.php",
+            "console.php",
+            "ocs/v2.php",
+            "ocs-provider/index.php",
+            "apps/a/b.php",
+        ];
+        std::fs::create_dir_all(ROOT)?;
+        scripts.iter().try_for_each(|script| write(script, REPORT))?;
+        let _running = (Pool::on_socket(2)?, Solo::start(&site(&keys).replace("http.test = false\n", ""))?);
+        expect(&[
+            ("/", "/index.php"),
+            ("/apps/files/", "/index.php /apps/files/"),
+            ("/apps/a/b.php", "/index.php /apps/a/b.php"),
+            ("/core/js/a.mjs", "200"),
+            ("/.well-known/webfinger", "/index.php /.well-known/webfinger"),
+            ("PROPFIND /.well-known/caldav", "301"),
+            (
+                "PROPFIND /remote.php/dav/files/anna/.hidden/a%20b.php",
+                "/remote.php /dav/files/anna/.hidden/a b.php",
+            ),
+            ("PUT /remote.php/dav/files/anna/data/a;b", "/remote.php /dav/files/anna/data/a;b"),
+            ("/ocs/v2.php/cloud/user", "/ocs/v2.php /cloud/user"),
+            ("/ocs-provider/", "/ocs-provider/index.php"),
+            ("/data/anna/files/a.txt", "404"),
+            ("/config/config.php", "404"),
+            ("/3rdparty/a.js", "404"),
+            ("/occ", "404"),
+            ("/console.php", "/index.php /console.php"),
+        ])
+    })
+}

@@ -573,6 +573,28 @@ mod tests {
     }
 
     #[test]
+    fn remote_operators_reach_no_secret_through_dot_files_or_downloads() {
+        let directory = tempfile::tempdir().unwrap();
+        let node = node(directory.path());
+        let site = |keys: &str| {
+            let common = "http.balance = 'request'\nhttp.basic_auth = '/srv/a/.htpasswd'";
+            cluster(directory.path(), SERVER, &format!("{common}\n{keys}"))
+        };
+        let old = site("rule = [{ path = '/a', files = '/srv/a' }, { path = '/o', files = '/opt/www' }]");
+        for (keys, is_open) in [
+            ("rule = [{ files = '/srv/b', dot_files = '.treeinfo' }]", true),
+            ("rule = [{ files = '/srv/a', dot_files = '.htpasswd' }]", false),
+            ("rule = [{ files = '/opt/www', dot_files = '.env' }]", false),
+            ("http.downloads = '/srv/b'", true),
+            ("http.downloads = '/srv/a'", false),
+            ("http.downloads = '/etc'", false),
+        ] {
+            assert_eq!(check_remote_change(&node, &old, &site(keys)).is_ok(), is_open, "{keys}");
+            assert!(check_remote_change(&node, &site(keys), &site(keys)).is_ok());
+        }
+    }
+
+    #[test]
     fn a_reader_can_name_only_the_files_and_hosts_that_are_in_use() {
         let cluster = |server, more: &str| cluster(Path::new("/etc"), server, more);
         let users = "http = { balance = 'request', basic_auth = '@/users' }";

@@ -3,7 +3,7 @@
 //! php-fpm passes on whatever a script gives to `header()`, and the script has done its work by then. So a line that cannot be
 //! a header is dropped, unless the response would mean something else without it.
 
-use crate::http::message::FILE_HEADERS;
+use crate::http::message::FileHeader;
 use crate::http::section::{field, has_control};
 use crate::http::{lines, write_date};
 
@@ -82,7 +82,7 @@ fn treatment(line: &[u8]) -> Treatment {
     if is("content-length") {
         return if value.is_empty() { Treatment::Drop } else { Treatment::Keep };
     }
-    if has_control(line) && !FILE_HEADERS.into_iter().any(is) { Treatment::Drop } else { Treatment::Keep }
+    if has_control(line) && !FileHeader::has_name(name) { Treatment::Drop } else { Treatment::Keep }
 }
 
 /// The code from 200 on that a value of `Status` begins with, and its reason phrase if that is well-formed.

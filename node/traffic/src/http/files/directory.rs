@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cygnet_config::model::{Fallback, FastCgi, Rule, ScriptPattern, TryFile};
+use cygnet_config::model::{Fallback, FallbackQuery, FastCgi, Rule, ScriptPattern, TryFile};
 use percent_encoding::percent_decode;
 
 use super::script_list::{PathInfo, Script, ScriptList};
@@ -25,6 +25,8 @@ const SCRIPT_BYTES_MAX: usize = 4096;
 pub struct Directory {
     try_files: Vec<TryFile>,
     media_types: BTreeMap<String, String>,
+    dot_files: Vec<String>,
+    has_listing: bool,
     /// The `fallback`, if it is a static file.
     pub fallback: Option<PathBuf>,
     scripts: ScriptList,
@@ -33,6 +35,7 @@ pub struct Directory {
     stores: [bool; 2],
     /// The `fallback` if it is a script, and whether it gets the request's path.
     fallback_script: Option<(PathBuf, bool)>,
+    fallback_query: Option<FallbackQuery>,
     pub fastcgi: FastCgi,
     pub has_servers: bool,
     pub link_targets: Vec<PathBuf>,
@@ -102,6 +105,8 @@ pub enum Role {
     File,
     /// The path names a directory, which this file stands for. A script has this role only if the final slash is missing.
     Index,
+    /// This is the directory itself, whose entries are listed.
+    Listing,
     Fallback {
         depends_on_accept: bool,
     },
@@ -119,9 +124,9 @@ impl Directory {
         };
         let fallback_script = rule
             .fallback_script()
-            .and_then(|script| Some((relative(script.path.as_bytes())?, script.has_path_info)));
+            .and_then(|script| Some((relative(script.path.as_bytes(), &[])?, script.has_path_info)));
         let fallback = match &rule.fallback {
-            Some(Fallback::File(file)) if fallback_script.is_none() => relative(file.as_bytes()),
+            Some(Fallback::File(file)) if fallback_script.is_none() => relative(file.as_bytes(), &[]),
             _ => None,
         };
         let has_servers = rule.fallback == Some(Fallback::Servers);
@@ -130,11 +135,14 @@ impl Directory {
         Arc::new(Self {
             try_files,
             media_types: rule.media_types.clone(),
+            dot_files: rule.dot_files.clone(),
+            has_listing: rule.listing,
             fallback,
             scripts: ScriptList::of(rule),
             sources: Sources::new(rule.scripts.iter().filter_map(ScriptPattern::extension), is_any_language),
             stores: PRECOMPRESSED.map(|stored| rule.precompressed.iter().any(|it| it == stored.coding)),
             fallback_script,
+            fallback_query: rule.fallback_script().and_then(|script| script.query).cloned(),
             fastcgi: rule.fastcgi.clone(),
             has_servers,
             link_targets: rule.link_targets.clone(),
@@ -149,12 +157,16 @@ impl Directory {
         for name in &self.try_files {
             candidates.extend(match name {
                 TryFile::Suffix(suffix) => decoded.as_ref().and_then(|path| self.candidate(path, suffix)),
-                TryFile::Fixed(file) => relative(file.as_bytes()).map(|path| Candidate {
+                TryFile::Fixed(file) => self.relative(file.as_bytes()).map(|path| Candidate {
                     usage: self.usage(&path),
                     path,
                     role: Role::Fallback { depends_on_accept: false },
                 }),
             });
+        }
+        if let Some(listing) = decoded.as_ref().and_then(|path| self.listing(path)) {
+            let fixed = candidates.iter().position(|it| matches!(it.role, Role::Fallback { .. }));
+            candidates.insert(fixed.unwrap_or(candidates.len()), listing);
         }
         if let Some(fallback) = &self.fallback {
             // A missing image or style sheet must not get a page with status 200.
@@ -169,7 +181,7 @@ impl Directory {
         candidates.dedup();
         Wanted {
             directory: Arc::clone(self),
-            path: decoded.as_deref().and_then(relative),
+            path: decoded.and_then(|path| self.relative(&path)),
             candidates,
             accepts: PRECOMPRESSED.map(|stored| compression::accepts(fields, stored.coding)),
             other_roots: None,
@@ -187,7 +199,7 @@ impl Directory {
             let (name, rest) = path.split_at(end);
             let name = decode(name).filter(|name| self.scripts.has(name))?;
             Some(Candidate {
-                path: relative(&name)?,
+                path: self.relative(&name)?,
                 role: Role::File,
                 usage: Usage::Run(PathInfo::new(rest)?),
             })
@@ -200,6 +212,14 @@ impl Directory {
         let path_info = if *has_path_info { PathInfo::new(path)? } else { PathInfo::default() };
         let role = Role::Fallback { depends_on_accept: false };
         Some(Candidate { path: script.clone(), role, usage: Usage::Run(path_info) })
+    }
+
+    /// The query that a script gets instead of the request's.
+    #[must_use]
+    pub fn fallback_query(&self, script: &Script) -> Option<&FallbackQuery> {
+        let query = self.fallback_query.as_ref()?;
+        let (path, _) = self.fallback_script.as_ref()?;
+        (script.is_fallback && script.path == *path).then_some(query)
     }
 
     fn usage(&self, file: &Path) -> Usage {
@@ -254,17 +274,37 @@ impl Directory {
         let has_slash = path.ends_with(b"/");
         let role = if suffix.starts_with('/') { Role::Index } else { Role::File };
         let applies = match role {
-            // An application that removes final slashes would undo the redirect to a directory forever.
-            Role::Index => has_slash || !self.has_servers,
+            Role::Index => self.may_be_directory(path),
             _ => !has_slash && !path.is_empty(),
         };
         if !applies {
             return None;
         }
-        let path = relative(&[path, suffix.as_bytes()].concat())?;
+        let path = self.relative(&[path, suffix.as_bytes()].concat())?;
         let usage = self.usage(&path);
         let role = if has_slash && usage != Usage::Send { Role::File } else { role };
         Some(Candidate { path, role, usage })
+    }
+
+    fn listing(&self, path: &[u8]) -> Option<Candidate> {
+        if !self.has_listing || !self.may_be_directory(path) {
+            return None;
+        }
+        Some(Candidate { path: self.relative(path)?, role: Role::Listing, usage: Usage::Send })
+    }
+
+    /// An application that removes final slashes would undo the redirect to a directory forever.
+    fn may_be_directory(&self, path: &[u8]) -> bool {
+        path.ends_with(b"/") || !self.has_servers
+    }
+
+    /// The names of the files that stand for their directory, in their order.
+    pub fn indexes(&self) -> impl Iterator<Item = &str> {
+        self.try_files.iter().filter_map(|name| name.suffix()?.strip_prefix('/'))
+    }
+
+    fn relative(&self, path: &[u8]) -> Option<PathBuf> {
+        relative(path, &self.dot_files)
     }
 
     /// Whether a file is the source of a program, which may have passwords. A configured type declares it public.
@@ -304,15 +344,15 @@ fn decode(path: &[u8]) -> Option<Cow<'_, [u8]>> {
 }
 
 /// `None` for a hidden file.
-fn relative(path: &[u8]) -> Option<PathBuf> {
+fn relative(path: &[u8], dot_files: &[String]) -> Option<PathBuf> {
     let segments = path.split(|byte| *byte == b'/').filter(|segment| !segment.is_empty());
-    segments.map(|segment| is_public(segment).then(|| OsStr::from_bytes(segment))).collect()
+    segments.map(|segment| is_public(segment, dot_files).then(|| OsStr::from_bytes(segment))).collect()
 }
 
-/// Whether a file or directory of this name can be served.
+/// Whether a rule with these `dot_files` can serve a file or directory of this name.
 #[must_use]
-pub fn is_public(name: &[u8]) -> bool {
-    !name.starts_with(b".") || name == b".well-known"
+pub fn is_public(name: &[u8], dot_files: &[String]) -> bool {
+    !name.starts_with(b".") || name == b".well-known" || dot_files.iter().any(|it| it.as_bytes() == name)
 }
 
 /// Whether a path looks like a route of a single-page application. Programs that probe `/.well-known` rely on status 404.

@@ -1,14 +1,30 @@
 //! The HTTP of static files: the file that a request names, and the response to its conditions and range.
 
 mod directory;
+mod downloads;
+pub mod listing;
 pub mod media_types;
 mod response;
 mod script_list;
 pub mod scripts;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
+
 pub use directory::{Candidate, Directory, Role, Usage, Wanted, is_public};
+pub use downloads::{Download, Downloads};
 pub use response::{Representation, Selected};
 pub use script_list::{PathInfo, Script};
+
+/// The bytes of a name that are encoded in a URL. With a colon, a relative link could have a scheme.
+pub const IN_NAME: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b'+')
+    .remove(b',')
+    .remove(b'=')
+    .remove(b'@');
 
 /// A content coding in which a file may be stored beside its original.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

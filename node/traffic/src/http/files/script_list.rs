@@ -4,8 +4,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use cygnet_config::model::{Rule, ScriptPattern};
-use percent_encoding::percent_decode;
+use percent_encoding::{percent_decode, percent_encode};
 
+use super::IN_NAME;
 use crate::http::rules::path::has_dot_segment;
 
 /// The script that a request runs.
@@ -25,6 +26,15 @@ pub struct Script {
 impl Script {
     pub fn names(&self) -> impl Iterator<Item = &PathBuf> {
         self.other_names.iter().chain([&self.path])
+    }
+
+    /// Appends the path of a request that names it, with its `PATH_INFO`.
+    pub fn write_path(&self, out: &mut Vec<u8>) {
+        for name in &self.path {
+            out.push(b'/');
+            out.extend(percent_encode(name.as_bytes(), IN_NAME).flat_map(str::bytes));
+        }
+        out.extend_from_slice(self.path_info.encoded());
     }
 }
 

@@ -17,7 +17,7 @@ pub use checked::CheckedHeaders;
 pub use fields::{Field, fields, write_trailers};
 pub use negotiate::{is_login_handshake, offers_connection_login};
 pub use request::{ParsedRequest, RequestChanges, RequestFacts, RequestReader};
-pub use response::{FILE_HEADERS, ParsedResponse, ResponseFacts, ResponseReader};
+pub use response::{FileHeader, ParsedResponse, ResponseFacts, ResponseReader};
 
 /// A piece of a message. A head is followed by any amount of data and one end; an interim head by another head.
 #[derive(Clone, Copy, Debug)]

@@ -13,8 +13,31 @@ use crate::http::refusal::{Fault, bad_response};
 use crate::http::response::{Meaning, ResponseHead, could_begin};
 use crate::http::section::{Location, Section, content_length, elements};
 
-/// The headers by which a server asks its proxy to send a file as the body.
-pub const FILE_HEADERS: [&str; 2] = ["X-Accel-Redirect", "X-Sendfile"];
+/// A header by which a server asks its proxy to send a file as the body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileHeader {
+    /// Its value is the path of a URL.
+    AccelRedirect,
+    /// Its value is the path of a file.
+    Sendfile,
+}
+
+impl FileHeader {
+    const ALL: [Self; 2] = [Self::AccelRedirect, Self::Sendfile];
+
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::AccelRedirect => "X-Accel-Redirect",
+            Self::Sendfile => "X-Sendfile",
+        }
+    }
+
+    #[must_use]
+    pub fn has_name(name: &[u8]) -> bool {
+        Self::ALL.iter().any(|header| name.eq_ignore_ascii_case(header.name().as_bytes()))
+    }
+}
 
 /// The properties of a response that decide how it is forwarded, and what becomes of its connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -106,11 +129,7 @@ impl<'a> ParsedResponse<'a> {
                     facts.lists_headers |= listed_headers(field.value).next().is_some();
                 }
                 10 if field.is("keep-alive") => facts.idle_timeout = idle_timeout(field.value),
-                10 | 16
-                    if FILE_HEADERS.iter().any(|name| field.name.eq_ignore_ascii_case(name.as_bytes())) =>
-                {
-                    facts.has_file_header = true;
-                }
+                10 | 16 if FileHeader::has_name(field.name) => facts.has_file_header = true,
                 16 | 18 if field.is("www-authenticate") || field.is("proxy-authenticate") => {
                     facts.authenticates_connection |= field.names_connection_scheme();
                 }
@@ -130,14 +149,15 @@ impl<'a> ParsedResponse<'a> {
         split_line(self.head).1
     }
 
-    /// The first of the [`FILE_HEADERS`] that names a file, and for which `is_exempt` returns false.
-    pub fn file_header(&self, is_exempt: impl Fn(&[u8]) -> bool) -> Option<&'static str> {
+    /// The first header that names a file, and for which `is_exempt` returns false, with its value.
+    pub fn file_header(&self, is_exempt: impl Fn(&[u8]) -> bool) -> Option<(FileHeader, &'a [u8])> {
         if !self.facts.has_file_header {
             return None;
         }
-        FILE_HEADERS.into_iter().find(|name| {
-            lines::values(self.lines(), name.as_bytes()).any(|file| !file.is_empty())
-                && !is_exempt(name.as_bytes())
+        FileHeader::ALL.into_iter().find_map(|header| {
+            let name = header.name().as_bytes();
+            let file = lines::values(self.lines(), name).find(|file| !file.is_empty())?;
+            (!is_exempt(name)).then_some((header, file))
         })
     }
 

@@ -75,6 +75,12 @@ impl Matcher {
         self.unless.iter().chain([&self.when]).flat_map(|all| &all.conditions).any(Condition::is_on_path)
     }
 
+    /// Whether a condition or an exception is on the query.
+    pub(super) fn reads_query(&self) -> bool {
+        let mut conditions = self.unless.iter().chain([&self.when]).flat_map(|all| &all.conditions);
+        conditions.any(|condition| matches!(condition, Condition::Query(_) | Condition::UriRegex(_)))
+    }
+
     /// Whether each condition on the path holds for one of these texts in place of the request's path.
     pub(super) fn has_paths<'t>(
         &self,

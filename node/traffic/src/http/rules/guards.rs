@@ -45,6 +45,13 @@ pub(super) fn count_again(limit: Option<&RateLimit>, request: &Request<'_>, now:
 /// Checks a request's credentials against a password file, if there is one.
 pub(super) fn authenticate(file: Option<&SharedContent>, request: &Request<'_>) -> Result<(), Denial> {
     let Some(file) = file else { return Ok(()) };
+    if let Some(passed) = &request.history.passed_passwords {
+        return if passed.iter().any(|it| Arc::ptr_eq(it, file)) {
+            Ok(())
+        } else {
+            Err(Denial::Unauthorized)
+        };
+    }
     let content = file.load();
     let Some(Content::Passwords(passwords)) = content.as_deref() else { return Err(Denial::FileMissing) };
     let mut values = request.header(b"authorization");

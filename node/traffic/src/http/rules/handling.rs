@@ -228,14 +228,41 @@ impl<T: Target> Handling<T> {
         }
     }
 
-    /// Writes the target for a server into `out`, which is empty, if `rewrite` changes it.
+    /// Writes the target for a server into `out`, which is empty, if `rewrite` or `fallback` changes it.
     pub(super) fn rewrite(&self, variables: &Variables<'_>, out: &mut Output) -> Result<(), Denial> {
+        if let Some(target) = self.fallback_target(variables)? {
+            out.text.extend(target);
+            return Ok(());
+        }
         match &self.rewrite {
             Some(rewrite) if matches!(self.step, Step::Forward) || variables.script.is_some() => {
                 rewrite.write(variables, &mut out.text).map(drop)
             }
             _ => Ok(()),
         }
+    }
+
+    /// The path and the query of the request's script, if that is a `fallback` with a query.
+    pub(super) fn fallback_target(&self, variables: &Variables<'_>) -> Result<Option<Vec<u8>>, Denial> {
+        let Some((script, files)) = variables.script.zip(self.files()) else { return Ok(None) };
+        let Some(query) = files.directory.fallback_query(script) else { return Ok(None) };
+        let mut scratch = Vec::new();
+        let (path, rest) = self.path_and_query(files, variables, &mut scratch)?;
+        let mut target = self.root_and_prefix(variables).map_or(Vec::new(), |(_, prefix)| prefix.to_vec());
+        script.write_path(&mut target);
+        let mut separator = b'?';
+        if !query.text.0.is_empty() {
+            target.push(separator);
+            variables.expand_query(&query.text, path, &mut target);
+            separator = b'&';
+        }
+        if let [_, rest @ ..] = rest
+            && query.keeps_rest
+        {
+            target.push(separator);
+            target.extend_from_slice(rest);
+        }
+        Ok(Some(target))
     }
 
     /// Writes the changes to a request for `service` into `out`, which has at most the new target.
@@ -317,15 +344,25 @@ impl<T: Target> Handling<T> {
         variables: &Variables<'_>,
         scratch: &mut Vec<u8>,
     ) -> Result<Wanted, Denial> {
-        let path = match &self.rewrite {
+        let (path, _) = self.path_and_query(files, variables, scratch)?;
+        Ok(files.directory.wanted(path, variables.request.fields))
+    }
+
+    /// The path that is looked up in the directory, and the query with its `?`. `scratch` is empty.
+    fn path_and_query<'v>(
+        &self,
+        files: &Files,
+        variables: &Variables<'v>,
+        scratch: &'v mut Vec<u8>,
+    ) -> Result<(&'v [u8], &'v [u8]), Denial> {
+        Ok(match &self.rewrite {
             Some(rewrite) => {
                 let length = rewrite.write(variables, scratch)?;
-                &scratch[..length]
+                scratch.split_at(length)
             }
-            None if files.removes_prefix => variables.rest,
-            None => variables.url.path,
-        };
-        Ok(files.directory.wanted(path, variables.request.fields))
+            None if files.removes_prefix => (variables.rest, variables.url.query),
+            None => (variables.url.path, variables.url.query),
+        })
     }
 }
 

@@ -10,7 +10,7 @@ use cygnet_base::time::Time;
 use super::authentication::AuthResponse;
 use super::response::Denial;
 use super::server_counts::ServerCounts;
-use super::{PolicySet, RuleSet};
+use super::{PolicySet, RuleSet, SharedContent};
 use crate::access::passwords::PasswordResult;
 use crate::http::files::{Directory, Script};
 
@@ -35,6 +35,9 @@ pub struct History {
     pub password: Cell<Option<PasswordResult>>,
     /// When the request began to wait for that verdict.
     pub password_since: OnceCell<Time>,
+    /// Set for the entries of a listing: the password files that its request has passed. No other one is tried,
+    /// because a listing would let a client guess passwords past their `request_rate`.
+    pub passed_passwords: Option<Vec<SharedContent>>,
     pub auth: Vec<AuthResponse>,
     /// Whether the directory of `files` had no file for it.
     pub lacks_file: bool,

@@ -27,6 +27,7 @@ mod guards;
 mod handling;
 mod history;
 pub(crate) mod lint;
+mod listing;
 mod literals;
 mod login;
 mod mounts;
@@ -67,6 +68,7 @@ pub use guards::Owner;
 use guards::RateLimit;
 use handling::{Body, Handling, Step};
 pub use history::History;
+pub use listing::{Listed, Viewer};
 use literals::Stem;
 pub use login::Login;
 use mounts::Mount;
@@ -86,6 +88,7 @@ use variables::Variables;
 
 use crate::access::{Permits, may_pass};
 use crate::clients::Rates;
+use crate::http::files::Downloads;
 use crate::http::message::CheckedHeaders;
 
 /// How long a request waits before it checks again whether its password has been hashed.
@@ -167,6 +170,7 @@ pub struct Rules<T> {
     pages: Box<[(u16, SharedContent)]>,
     /// Whether a server of the service has `name_from_host`.
     pub sends_host: bool,
+    pub downloads: Option<Box<Downloads>>,
 }
 
 impl<T: Target> Rules<T> {
@@ -223,6 +227,7 @@ impl<T: Target> Rules<T> {
                 .iter()
                 .any(|rule| rule.runs_scripts() && rule.service.is_none()),
             rate_status: http.rate_status,
+            downloads: Downloads::of(http).map(Box::new),
             policies: Policies::new(service, &targets, resources).map(Box::new),
             sends_host: all_servers(service)
                 .filter_map(|server| server.tls.as_ref())

@@ -50,6 +50,17 @@ impl<T: Target> Reach<'_, T> {
         visit(&Subject { request: &request, path: &target[..length], ..self.subject() })
     }
 
+    /// Passes on the request as its script gets it, if that is a `fallback` with a query.
+    pub(super) fn with_fallback_query(
+        &self,
+        visit: impl FnOnce(&Subject<'_>) -> Result<(), Denial>,
+    ) -> Result<(), Denial> {
+        let Some(target) = self.handling.fallback_target(self.variables)? else { return Ok(()) };
+        let request = Request { target: &target, ..*self.variables.request };
+        let path = request.url().unwrap_or_default().path;
+        visit(&Subject { request: &request, path, ..self.subject() })
+    }
+
     /// Passes on each path of a file, which is below the rule's directory or absolute. `path` is overwritten.
     pub(super) fn for_each_path(
         &self,

@@ -75,6 +75,18 @@ impl<'a> Variables<'a> {
         }
     }
 
+    /// Appends the query of a `fallback`, in which `{path}` stands for `path`. The script decodes each value once.
+    pub(super) fn expand_query(&self, template: &Template, path: &[u8], out: &mut Vec<u8>) {
+        let variables = Variables { url: Url { path, ..self.url }, ..*self };
+        for piece in &template.0 {
+            let value = out.len();
+            variables.write_piece(piece, out);
+            if !matches!(piece, Piece::Text(_)) {
+                encode_from(value, PATH_IN_QUERY, out);
+            }
+        }
+    }
+
     /// Returns whether the request has the value.
     pub(super) fn write_piece(&self, piece: &Piece, out: &mut Vec<u8>) -> bool {
         let value = match piece {

@@ -1,4 +1,4 @@
-//! Watches the directories of `files` and `link_targets`: whether they can be served, and which `index.html` they have.
+//! Watches the directories of `files`, `link_targets` and `downloads`: whether they can be served, and which `index.html` they have.
 //!
 //! Workers resolve a root for each request, so nothing is loaded here. A root may be on a mount that hangs, so only a thread
 //! that can be left behind touches it.
@@ -11,7 +11,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use cygnet_config::model::{ClusterConfig, Conditions, Rule};
+use cygnet_config::model::{ClusterConfig, Conditions, Rule, Service};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use openssl::sha::sha256;
 use parking_lot::Mutex;
@@ -87,17 +87,18 @@ impl Roots {
         let mut new = Vec::new();
         let mut all: BTreeMap<Arc<str>, Vec<_>> = BTreeMap::new();
         for service in &config.services {
-            for rule in &service.rules {
-                for (key, path) in rule.directories() {
-                    let root = known.entry(path).or_insert_with(|| {
-                        let root = Root::new(path);
-                        new.push(Arc::clone(&root));
-                        root
-                    });
-                    all.entry(service.name.as_str().into())
-                        .or_default()
-                        .push(Use { root: Arc::clone(root), is_main: key == "files" && is_main(rule) });
-                }
+            let of_rules = service.rules.iter().flat_map(|rule| {
+                rule.directories().map(move |(key, path)| (path, key == "files" && is_main(rule)))
+            });
+            for (path, is_main) in of_rules.chain(service.downloads().map(|path| (path, false))) {
+                let root = known.entry(path).or_insert_with(|| {
+                    let root = Root::new(path);
+                    new.push(Arc::clone(&root));
+                    root
+                });
+                all.entry(service.name.as_str().into())
+                    .or_default()
+                    .push(Use { root: Arc::clone(root), is_main });
             }
         }
         examine(new, REFRESH_TIMEOUT);
@@ -152,12 +153,16 @@ fn is_main(rule: &Rule) -> bool {
 pub fn added<'c>(new: &'c ClusterConfig, running: &ClusterConfig) -> Vec<(String, &'c Path)> {
     let rules = running.services.iter().flat_map(|service| &service.rules);
     let mut seen: HashSet<&Path> = rules.flat_map(Rule::directories).map(|(_, path)| path).collect();
+    seen.extend(running.services.iter().flat_map(Service::downloads));
     let mut added = Vec::new();
     for service in &new.services {
         for (at, rule) in service.rules.iter().enumerate() {
             for (key, path) in rule.directories().filter(|(_, path)| seen.insert(*path)) {
                 added.push((format!("{}[{}].rule[#{}].{key}", service.table(), service.name, at + 1), path));
             }
+        }
+        for path in service.downloads().filter(|path| seen.insert(*path)) {
+            added.push((format!("{}[{}].http.downloads", service.table(), service.name), path));
         }
     }
     added

@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::access::bans::BanList;
 use crate::clients::ClientTable;
 use crate::http::compression::Negotiation;
-use crate::http::files::{Candidate, Directory, Script, Usage};
+use crate::http::files::{Candidate, Directory, Role, Script, Usage};
 use crate::http::message::fields as fields_of;
 use crate::http::rules::{AuthResponse, FileRequest, History, Matched, Origin, Request, Scratch};
 use crate::plan::files::rule_state::check_rule_files;
@@ -158,7 +158,10 @@ pub fn explain(config: &ClusterConfig, query: &Query<'_>) -> Result<Explanation,
                 });
             }
             Action::Serve(FileRequest { root, wanted, has_servers, .. }, response) => {
-                let shown = |file: &Candidate| root.join(&file.path).display().to_string();
+                let shown = |file: &Candidate| match file.role {
+                    Role::Listing => format!("the listing of {}", root.join(&file.path).display()),
+                    _ => root.join(&file.path).display().to_string(),
+                };
                 found.files = wanted.candidates.iter().map(shown).collect();
                 found.files.dedup();
                 found.scripts =

@@ -21,7 +21,7 @@ impl DirectoryId {
         Ok(Self::of(&stat(path)?))
     }
 
-    fn of(status: &Stat) -> Self {
+    pub(crate) fn of(status: &Stat) -> Self {
         Self(status.st_dev, status.st_ino)
     }
 }

@@ -6,7 +6,8 @@
 //! Routing --------+--> Forwarding, Serving, Responding --> Ended
 //! ```
 //!
-//! After an error, any stage leads to `Responding`. Compression lies between all of them and the client.
+//! A response that names a file leads from `Forwarding` to `Serving`. After an error, any stage leads to `Responding`.
+//! Compression lies between all of them and the client.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ use super::buffering::{self, BODY_TOO_LARGE, Buffering};
 use super::client::{ClientFacts, ClientState, Transferred};
 use super::compression::Compression;
 use super::files::Serving;
-use super::forwarding::Forwarding;
+use super::forwarding::{FILE_NOT_SENT, Forwarding};
 use super::handle::{InFlight, Owner, Passed, Signal, Version};
 use super::outgoing::{Outgoing, Stored};
 use super::own_response::OwnResponse;
@@ -222,6 +223,7 @@ impl Exchange {
             match step {
                 Step::Yield(progress) => return progress,
                 Step::Decide => self.enter(State::Routing, local),
+                Step::Download => self.begin_download(local),
                 Step::Fail(fault) => self.enter_error(fault, local),
                 Step::End(progress) => {
                     self.enter(State::Ended(progress), local);
@@ -294,6 +296,21 @@ impl Exchange {
         };
     }
 
+    /// Sends the file that the server has named.
+    fn begin_download(&mut self, local: &mut WorkerLocal) {
+        let tx = &mut self.tx;
+        let named = tx.route.as_ref().zip(tx.responder.download.as_ref());
+        let Some(file) = named.and_then(|(route, download)| route.file_of(download)) else {
+            return self.fail(FILE_NOT_SENT, End::new(By::Server, Phase::Response), local);
+        };
+        // The conditions and the range are those of the client's head, and not of the one for the server.
+        tx.outgoing.head.clone_from(&tx.head);
+        if let Some(compression) = &self.compression {
+            compression.restore_tags(&mut tx.outgoing.head);
+        }
+        self.state = State::Serving(Serving::begin(file, tx, local));
+    }
+
     fn step(
         &mut self,
         sink: &mut impl ResponseSink,
@@ -308,7 +325,7 @@ impl Exchange {
             State::Authenticating(stage) => stage.advance(tx, client, buffers, local),
             State::Buffering(stage) => stage.advance(tx, sink, local),
             State::Forwarding => self.forward(sink, client, buffers, local),
-            State::Serving(stage) => stage.advance(tx, sink, buffers, local),
+            State::Serving(stage) => stage.advance(tx, sink, client, buffers, local),
             &mut State::Failing(fault) => {
                 let mut response = self.error_response(fault, client, router, local);
                 let step = response.advance(&mut self.tx, sink, local);
@@ -406,7 +423,7 @@ impl Exchange {
             matches!(self.state, State::Forwarding | State::Serving(_) | State::Ended(Progress::Upgraded));
         let route = self.tx.route.as_ref().filter(|_| has_passed)?;
         let found = match &self.state {
-            State::Serving(serving) => serving.names.clone(),
+            State::Serving(serving) if self.tx.responder.download.is_none() => serving.names.clone(),
             _ => self.tx.history.script.iter().flat_map(|found| found.1.names()).cloned().collect(),
         };
         Some(Passed {

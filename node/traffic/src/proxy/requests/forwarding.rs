@@ -39,7 +39,7 @@ use crate::proxy::upstream::{self, Upstream};
 use crate::proxy::worker_local::WorkerLocal;
 
 const RESPONSE_TIMEOUT: Fault = Fault { status: 504, reason: "the server did not respond in time" };
-const FILE_NOT_SENT: Fault =
+pub(super) const FILE_NOT_SENT: Fault =
     Fault { status: 502, reason: "the server has named a file instead of sending its content" };
 /// The first read of a response whose body may be spliced. A longer one would copy the body as well.
 const FIRST_READ: usize = 16 * 1024;
@@ -319,14 +319,16 @@ impl Forwarding {
             shard.count_bytes(tx.sent_bytes_of_client() - before.0, tx.responder.bytes - before.1);
         }
         if let Some(response) = tx.responder.discarded.take() {
-            match response.file_header {
-                Some(header) => self.refuse_file(tx, header, local),
-                None => self.retry_after_status(tx, response, client, buffers, local),
+            if tx.responder.download.is_some() {
+                self.hand_over_to_file(tx, response, buffers, local);
+            } else {
+                self.retry_after_status(tx, response, client, buffers, local);
             }
             return None;
         }
         if tx.responder.has_begun() && !had_begun {
-            self.on_response_head(tx, local);
+            self.record_first_byte(tx, local);
+            tx.count_status(local);
             let observation = match (is_judged_by_body(tx), tx.responder.is_open_ended) {
                 (true, true) => Observation::StreamHead,
                 (true, false) => Observation::Head,
@@ -453,7 +455,7 @@ impl Forwarding {
         transport.receive(limit, buffers, local, &mut |part| responder.forward(part, &context, sink))
     }
 
-    fn on_response_head(&mut self, tx: &mut Transaction, local: &WorkerLocal) {
+    fn record_first_byte(&self, tx: &mut Transaction, local: &WorkerLocal) {
         tx.trace.responded = Some(local.now);
         if let (Some(service), Some(connected)) = (tx.service(), tx.trace.connected) {
             let waited = local.now.since(connected);
@@ -466,7 +468,6 @@ impl Forwarding {
                 }
             }
         }
-        tx.count_status(local);
     }
 
     fn observe(
@@ -671,45 +672,69 @@ impl Forwarding {
         self.connect(tx, client, local);
     }
 
-    /// Fails a request whose response leaves its body to the proxy. The server works, so that does not count against it.
-    fn refuse_file(&mut self, tx: &mut Transaction, header: &str, local: &mut WorkerLocal) {
-        if let (Some(service), Some(attempt)) = (tx.service(), &self.attempt) {
-            let reason = format!(
-                "its response has {header}, which Cygnet does not follow; let the application send the file itself, or pass \
-                 the header to a proxy in front with `response_headers = {{ {header} = true }}`"
-            );
-            events::request_failed(
-                service,
-                &service.servers[attempt.position],
-                &local.worker,
-                local.now,
-                &reason,
-            );
+    /// Ends the stage after a response that names a file. The server works, so a wrong name does not count against it.
+    fn hand_over_to_file(
+        &mut self,
+        tx: &mut Transaction,
+        response: Discarded,
+        buffers: &mut Buffers,
+        local: &mut WorkerLocal,
+    ) {
+        let (Some(route), Some(download)) = (&tx.route, &tx.responder.download) else { return };
+        if !tx.is_subrequest && route.file_of(download).is_some() {
+            self.record_first_byte(tx, local);
+            self.end_discarded(tx, response, buffers, local);
+            self.release_server(tx, local);
+            self.state = State::Ended(Step::Download);
+            return;
         }
+        if let Some(attempt) = &self.attempt {
+            let header = download.header.name();
+            let file = cygnet_config::shortened(&download.value.escape_ascii().to_string());
+            let reason = format!(
+                "its {header} names {file}, which is in no directory of `http.downloads`; add the directory there, or pass the \
+                 header to a proxy in front with `response_headers = {{ {header} = true }}`"
+            );
+            let server = &route.service.servers[attempt.position];
+            events::request_failed(&route.service, server, &local.worker, local.now, &reason);
+        }
+        tx.responder.download = None;
         self.fail(tx, FILE_NOT_SENT, End::new(By::Server, Phase::Response), local);
     }
 
-    /// Counts a discarded response against its server, and sends the request to another one.
-    fn retry_after_status(
+    /// Counts a response that the client does not get for its server, and ends its attempt.
+    fn end_discarded(
         &mut self,
-        tx: &mut Transaction,
-        Discarded { status, is_complete, .. }: Discarded,
-        client: &impl ClientFacts,
+        tx: &Transaction,
+        Discarded { status, is_complete }: Discarded,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) {
         self.observe(tx, Observation::Response(status), local);
         if let (Some(route), Some(attempt)) = (&tx.route, self.attempt.take()) {
-            let server = &route.service.servers[attempt.position];
-            let shard = server.state.shard(local.worker.index);
-            shard.responses.count(status);
-            shard.count_first_byte(local.now.since(tx.trace.connected.unwrap_or(local.now)));
+            attempt.lease.server().shard(local.worker.index).responses.count(status);
             if is_complete {
                 attempt.release(tx, route, buffers, local);
             } else {
                 attempt.abort(tx, local);
             }
         }
+    }
+
+    /// Counts a discarded response against its server, and sends the request to another one.
+    fn retry_after_status(
+        &mut self,
+        tx: &mut Transaction,
+        response: Discarded,
+        client: &impl ClientFacts,
+        buffers: &mut Buffers,
+        local: &mut WorkerLocal,
+    ) {
+        if let Some(attempt) = &self.attempt {
+            let waited = local.now.since(tx.trace.connected.unwrap_or(local.now));
+            attempt.lease.server().shard(local.worker.index).count_first_byte(waited);
+        }
+        self.end_discarded(tx, response, buffers, local);
         let has_body = tx.outgoing.rewind();
         debug_assert!(has_body, "a response is only discarded while the whole request is kept");
         tx.signals.has_timed_out = false;

@@ -46,7 +46,9 @@ impl OwnResponse {
         sink: &mut impl ResponseSink,
         local: &WorkerLocal,
     ) -> Step {
-        if !tx.responder.has_begun() && !tx.send_own_head(self.body.len() as u64, self.reason, sink, local) {
+        if !tx.responder.has_begun()
+            && !tx.send_own_head(Some(self.body.len() as u64), self.reason, sink, local)
+        {
             self.body.clear();
         }
         if !self.body.is_empty() {

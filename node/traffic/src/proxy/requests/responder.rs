@@ -7,6 +7,7 @@ use cygnet_config::model::Http;
 use super::outgoing::recycle;
 use super::sink::{ClientReuse, ResponseHead, ResponseSink};
 use super::trace::capture;
+use crate::http::files::Download;
 use crate::http::message::{
     BodyLength, ParsedResponse, Part, cookie, offers_connection_login, write_trailers,
 };
@@ -37,6 +38,8 @@ pub(super) struct Responder {
     /// The bytes for the client so far.
     pub(super) bytes: u64,
     pub(super) discarded: Option<Discarded>,
+    /// Set if the server has named a file in place of its body. Its response is then discarded.
+    pub(super) download: Option<Box<Download>>,
 }
 
 /// A response that the client does not get.
@@ -44,8 +47,6 @@ pub(super) struct Responder {
 pub(super) struct Discarded {
     pub(super) status: u16,
     pub(super) is_complete: bool,
-    /// The header by which it names a file in place of its body. Without one, the request is retried for its status.
-    pub(super) file_header: Option<&'static str>,
 }
 
 /// The facts about a request that the head of its response depends on.
@@ -101,7 +102,7 @@ impl Responder {
             Part::Head(response)
                 if context.retry_statuses.contains(&response.facts.status) && !self.has_interim =>
             {
-                self.discard(response.facts.status, None);
+                self.discard(response.facts.status);
             }
             Part::Head(response) if response.facts.is_interim() => {
                 let Self { edits, lines, .. } = self;
@@ -118,8 +119,8 @@ impl Responder {
         }
     }
 
-    fn discard(&mut self, status: u16, file_header: Option<&'static str>) {
-        self.discarded = Some(Discarded { status, is_complete: false, file_header });
+    fn discard(&mut self, status: u16) {
+        self.discarded = Some(Discarded { status, is_complete: false });
     }
 
     fn forward_head(
@@ -131,10 +132,14 @@ impl Responder {
         let Self { edits, lines, .. } = self;
         lines.clear();
         edits.select(response.facts.status, response.lines());
-        if let header @ Some(_) = response.file_header(|name| edits.exempts(name)) {
-            return self.discard(response.facts.status, header);
-        }
         response.write(|name| edits.keeps(name), lines);
+        if let Some((header, value)) = response.file_header(|name| edits.exempts(name)) {
+            if let Some(cookie) = context.cookie {
+                cookie.write(context.request, context.is_https, lines);
+            }
+            self.download = Some(Box::new(Download::new(header, value, lines)));
+            return self.discard(response.facts.status);
+        }
         edits.apply(response.facts.status, lines);
         // A browser keeps the last of two cookies with one name, which must be that of this server.
         lines.extend_from_slice(&self.auth_cookies);
@@ -172,25 +177,26 @@ impl Responder {
         self.edits.apply_to_own(status, &mut self.lines);
     }
 
-    /// Sends the prepared head for a body of `length` bytes. Returns whether that body is to follow.
+    /// Sends the prepared head for a body of `length` bytes, if that is known. Returns whether the body is to follow.
     pub(super) fn send_own_head(
         &mut self,
-        length: u64,
+        length: Option<u64>,
         reason: &'static str,
         to: Addressee<'_>,
         sink: &mut impl ResponseSink,
     ) -> bool {
         let (status, has_length) = (self.own_status, !matches!(self.own_status, 204 | 304));
         self.lines.extend_from_slice(&self.auth_cookies);
-        if has_length {
+        if let Some(length) = length.filter(|_| has_length) {
             let _ = write!(self.lines, "Content-Length: {length}\r\n");
         }
         if let Some(http) = to.logged_by {
             let status_line = memchr::memchr(b'\n', &self.lines).map_or(0, |end| end + 1);
             capture(&http.log_response_headers, &self.lines[status_line..], &mut self.logged);
         }
-        let has_body = has_length && length > 0 && !to.is_head;
-        let body = if has_body { BodyLength::Known(length) } else { BodyLength::None };
+        let has_body = has_length && length != Some(0) && !to.is_head;
+        let body =
+            if has_body { length.map_or(BodyLength::Unknown, BodyLength::Known) } else { BodyLength::None };
         self.send_head(status, body, Some(reason).filter(|reason| !reason.is_empty()), sink);
         has_body
     }

@@ -17,6 +17,7 @@ use crate::balance::NoServer;
 use crate::clients::Rates;
 use crate::http::Fault;
 use crate::http::fastcgi;
+use crate::http::files::Download;
 use crate::http::message::{BodyLength, ParsedRequest, RequestChanges};
 use crate::http::rules::{self, FileRequest, History, Matched, Origin, Scratch};
 use crate::local_arc::LocalArc;
@@ -64,7 +65,7 @@ struct ClientEntry {
 pub(super) struct Route {
     /// The site or service that the client has addressed.
     pub(super) site: LocalArc<ServicePlan>,
-    matched: Matched,
+    pub(super) matched: Matched,
     /// The service whose servers get the request: the same, or the one that a rule names.
     pub(super) service: LocalArc<ServicePlan>,
     /// The generation of the plan that `service` is from.
@@ -159,6 +160,12 @@ impl Route {
         self.site.rules.as_ref().is_some_and(|rules| rules.buffers_responses(self.matched.rule))
     }
 
+    /// The file that a server has named, if it lies in the `downloads` of its service or of the site.
+    pub(super) fn file_of(&self, download: &Download) -> Option<FileRequest> {
+        let mut services = [&self.service, &self.site].into_iter();
+        services.find_map(|service| service.rules.as_ref()?.downloads.as_ref()?.find(download))
+    }
+
     pub(super) fn sticky_key(&self, client: &impl ClientFacts) -> IpAddr {
         if self.origin.is_proxied { self.origin.client.ip() } else { client.sticky_key() }
     }
@@ -198,20 +205,7 @@ impl Router {
         if entry.generation != plan.generation {
             entry.follow(plan, client, responder);
         }
-        let view = rules::Request {
-            method: request.method(),
-            target: request.target(),
-            host: request.host(),
-            fields: request.lines(),
-            content_length: if let BodyLength::Known(length) = request.facts.body {
-                Some(length)
-            } else {
-                None
-            },
-            origin: direct(client),
-            tls: client.tls(),
-            history,
-        };
+        let view = for_rules(request, client, history);
         let decision = match client.routed_by() {
             Some(front) => dispatch_routed(front, client.service(), &view, bans, &mut self.scratch, now),
             None => dispatch(client.service(), &view, bans, &mut self.scratch, now),
@@ -425,6 +419,24 @@ impl ClientEntry {
         let is_limited = !site.state.rates().admit(client.peer().ip(), rate, now);
         self.rated.push((Arc::clone(&site.state), is_limited));
         is_limited
+    }
+}
+
+/// A request as the rules see it, before they have applied `trusted_proxies`.
+pub(super) fn for_rules<'a>(
+    request: ParsedRequest<'a>,
+    client: &'a impl ClientFacts,
+    history: &'a History,
+) -> rules::Request<'a> {
+    rules::Request {
+        method: request.method(),
+        target: request.target(),
+        host: request.host(),
+        fields: request.lines(),
+        content_length: if let BodyLength::Known(length) = request.facts.body { Some(length) } else { None },
+        origin: direct(client),
+        tls: client.tls(),
+        history,
     }
 }
 

@@ -69,6 +69,8 @@ pub(super) enum Step {
     Yield(Progress),
     /// The stage has added its result to the history, and the rules decide again.
     Decide,
+    /// The server has named a file, which the responder has.
+    Download,
     /// The client gets this error, or a truncated response if one has begun.
     Fail(Fault),
     End(Progress),
@@ -127,10 +129,10 @@ impl Transaction {
         self.outgoing.sent_bytes_of_client(self.head.len())
     }
 
-    /// Sends the head that the responder has prepared for a body of `length` bytes. Returns whether that body is to follow.
+    /// See [`Responder::send_own_head`].
     pub(super) fn send_own_head(
         &mut self,
-        length: u64,
+        length: Option<u64>,
         reason: &'static str,
         sink: &mut impl ResponseSink,
         local: &WorkerLocal,
@@ -210,7 +212,8 @@ impl Transaction {
             route.service.state.shard(worker).responses.count(status);
         }
         let is_of_server = self.trace.responded.is_some() || matches!(status, 502 | 504);
-        let position = self.trace.server.filter(|_| is_of_server);
+        // The response that has named a file has counted already.
+        let position = self.trace.server.filter(|_| is_of_server && self.responder.download.is_none());
         if let Some(server) = position.and_then(|position| route.service.servers.get(position as usize)) {
             server.state.shard(worker).responses.count(status);
         }

@@ -31,6 +31,8 @@ pub(crate) struct RequestResources {
     pub(crate) http2_buffers: BufferPool,
     /// The memory of the bodies that are being buffered, bytes.
     pub(crate) buffered: usize,
+    /// The memory of the names in large listings, bytes.
+    pub(crate) listed: usize,
     /// Each upload on the disk holds a clone.
     pub(crate) spooled_uploads: Rc<()>,
 }
@@ -46,6 +48,7 @@ impl RequestResources {
             compressors: Compressors::default(),
             http2_buffers: BufferPool::default(),
             buffered: 0,
+            listed: 0,
             spooled_uploads: Rc::default(),
         }
     }

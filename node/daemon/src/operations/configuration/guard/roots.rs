@@ -2,10 +2,10 @@
 //!
 //! Only the roots that a change adds are resolved, and with a timeout, so that a mount that hangs blocks no other change.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
-use cygnet_config::model::{ClusterConfig, NodeConfig};
+use cygnet_config::model::{ClusterConfig, NodeConfig, Service};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_traffic::http::files::is_public;
 use cygnet_traffic::plan::roots::{CHECK_TIMEOUT, added, real_path, with_timeout};
@@ -49,11 +49,29 @@ fn publishes_state(key: String, root: &Path) -> Problem {
     )
 }
 
-/// Describes the first new root that an operator on another machine may not set.
+/// The roots with each dot file that they send. `None` stands for all of them.
+fn dot_files(cluster: &ClusterConfig) -> HashSet<(&Path, Option<&String>)> {
+    let mut found: HashSet<_> =
+        cluster.services.iter().flat_map(Service::downloads).map(|it| (it, None)).collect();
+    for rule in cluster.services.iter().flat_map(|service| &service.rules) {
+        for (_, root) in rule.directories() {
+            found.extend(rule.dot_files.iter().map(|name| (root, Some(name))));
+        }
+    }
+    found
+}
+
+/// Describes the first root that an operator on another machine may not set. One that sends more dot files counts as new.
 pub(super) fn unconfined(running: &ClusterConfig, new: &ClusterConfig) -> Option<String> {
     let secrets: Vec<PathBuf> =
         [running, new].into_iter().flat_map(ClusterConfig::private_files).map(Path::to_owned).collect();
-    let found = inspect(added(new, running), move |roots| {
+    let known = dot_files(running);
+    let with_dot_files: HashSet<PathBuf> =
+        dot_files(new).difference(&known).map(|(root, _)| root.into()).collect();
+    let old: HashSet<&Path> = all(running).into_iter().map(|(_, root)| root).collect();
+    let mut roots = all(new);
+    roots.retain(|(_, root)| !old.contains(root) || with_dot_files.contains(*root));
+    let found = inspect(roots, move |roots| {
         let open = OPEN_DIRECTORIES.map(|directory| real_path(Path::new(directory)));
         let secrets: Vec<PathBuf> = secrets.iter().map(|path| real_path(path)).collect();
         let exposed = by_serving_root(secrets.iter().map(PathBuf::as_path));
@@ -61,7 +79,9 @@ pub(super) fn unconfined(running: &ClusterConfig, new: &ClusterConfig) -> Option
             let real = real_path(&root);
             let why = if !open.iter().any(|directory| real.starts_with(directory)) {
                 format!("is not below {}", OPEN_DIRECTORIES.join(" or "))
-            } else if exposed.contains_key(real.as_path()) {
+            } else if exposed.contains_key(real.as_path())
+                || (with_dot_files.contains(&root) && secrets.iter().any(|file| file.starts_with(&real)))
+            {
                 "has a key or password file".to_owned()
             } else {
                 return None;
@@ -89,13 +109,13 @@ fn inspect<T: Default + Send + 'static>(
     })
 }
 
-/// The files by each directory that would serve them as a root. Dot files are never served.
+/// The files by each directory that would serve them as a root without `dot_files`.
 fn by_serving_root<'p>(files: impl Iterator<Item = &'p Path>) -> HashMap<&'p Path, &'p Path> {
     let mut found = HashMap::new();
     for file in files {
         for path in file.ancestors() {
             found.insert(path, file);
-            if path.file_name().is_some_and(|name| !is_public(name.as_encoded_bytes())) {
+            if path.file_name().is_some_and(|name| !is_public(name.as_encoded_bytes(), &[])) {
                 break;
             }
         }

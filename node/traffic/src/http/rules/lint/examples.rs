@@ -177,7 +177,7 @@ impl<'s> Site<'s> {
     }
 }
 
-fn common_paths(both: &[&Conditions]) -> Vec<String> {
+pub(super) fn common_paths(both: &[&Conditions]) -> Vec<String> {
     let mut paths = or_else(values(both, |when| &when.path), "/");
     let mut ends = values(both, |when| &when.path_ends);
     let patterns = both.iter().flat_map(|when| [&when.path_regex, &when.uri_regex]);

@@ -1,9 +1,11 @@
 //! Finds the path under which a rule with `files` serves a certain file to some client.
 
+use std::path::Path;
+
 use cygnet_config::model::{Conditions, Listed, Policy, Rule, Service, TryFile};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-use super::examples::{Example, Site, paths_with};
+use super::examples::{Example, Site, common_paths, paths_with};
 use crate::http::files::is_public;
 use crate::http::rules::Resources;
 use crate::http::rules::rewrite::Rewrite;
@@ -22,7 +24,7 @@ pub(crate) fn path_of(
     resources: &mut impl Resources,
 ) -> Option<String> {
     let rule = &service.rules[position];
-    if !file.split('/').all(|name| is_public(name.as_bytes())) {
+    if !file.split('/').all(|name| is_public(name.as_bytes(), &rule.dot_files)) {
         return None;
     }
     let denials = service.policies.iter().filter(|policy| policy.deny).map(as_refusal);
@@ -52,6 +54,26 @@ pub(crate) fn path_of(
                 && file_of(&site, last, &example).as_ref() == Some(&resource)
         })
     })
+}
+
+/// Like [`path_of`], for some file in `directory`. Returns the path without that file's name.
+pub(crate) fn path_into(
+    service: &Service,
+    position: usize,
+    directory: &str,
+    resources: &mut impl Resources,
+) -> Option<String> {
+    let rule = &service.rules[position];
+    // The rule may serve only certain names, or only files with certain extensions.
+    let samples = common_paths(&[&only_paths(&rule.when)]);
+    let of_conditions = samples.iter().filter_map(|path| path.rsplit('/').next());
+    let ends = rule.try_files.iter().filter_map(TryFile::suffix).chain(of_conditions.clone()).chain([""]);
+    let mut names = ends.map(|end| format!("NAME{end}")).chain(of_conditions.map(str::to_owned));
+    let path = names.find_map(|name| {
+        let file = Path::new(directory).join(name);
+        path_of(service, position, file.to_str()?, resources)
+    })?;
+    Some(path.rsplit_once('/')?.0.to_owned() + "/")
 }
 
 /// The file that a request names in the directory of the rule at `position`.

@@ -49,6 +49,10 @@ impl<T: Target> Policies<T> {
         if let Some(script) = variables.script {
             self.add_script(&mut found, reach, script, reading)?;
         }
+        reach.with_fallback_query(|subject| {
+            let among = self.follow_route.positions().filter(|at| self.entries[*at].matcher.reads_query());
+            self.add_readings(&mut found, among.collect(), subject, reading)
+        })?;
         Ok(found)
     }
 

@@ -166,6 +166,10 @@ impl<T> Policies<T> {
         })
     }
 
+    pub(super) fn passwords(&self, matched: PolicySet) -> impl Iterator<Item = &SharedContent> {
+        self.each(matched).filter_map(|policy| policy.passwords.as_ref())
+    }
+
     pub(super) fn authenticators(&self, matched: PolicySet) -> impl Iterator<Item = &Authenticator<T>> {
         self.each(matched).filter_map(|policy| policy.authenticator.as_ref())
     }

@@ -70,7 +70,23 @@ impl<T: Target> Search<'_, T> {
         if let Some(script) = self.reach.variables.script {
             self.add_script(&mut found, script, reading)?;
         }
+        self.reach.with_fallback_query(|subject| self.add_query(&mut found, subject, reading))?;
         Ok(found)
+    }
+
+    /// Adds the restrictions that compare the query of a `fallback`. The others have seen its script already.
+    fn add_query(
+        &self,
+        found: &mut RuleSet,
+        target: &Subject<'_>,
+        buffer: &mut Vec<u8>,
+    ) -> Result<(), Denial> {
+        let mut of_target = RuleSet::default();
+        self.add_target(&mut of_target, target, Chosen::default(), buffer)?;
+        for position in of_target.positions().filter(|at| self.rules[*at].0.reads_query()) {
+            *found = found.with(position);
+        }
+        Ok(())
     }
 
     /// Adds the restrictions of a file, which is below the rule's directory or absolute. `buffer` is overwritten.

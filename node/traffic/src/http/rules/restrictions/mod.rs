@@ -148,6 +148,13 @@ impl Restrictions {
         Ok(())
     }
 
+    /// The positions of those of these rules that name a password file themselves.
+    pub(super) fn with_passwords(&self, held: RuleSet) -> impl Iterator<Item = usize> {
+        let logins =
+            self.each(held).filter(|it| matches!(it.demand, Demand::Login { has_password: true, .. }));
+        logins.map(|restriction| restriction.position)
+    }
+
     /// The authentication services that these rules name themselves.
     pub(super) fn authenticators<'r, T>(
         &'r self,

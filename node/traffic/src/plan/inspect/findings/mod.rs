@@ -3,6 +3,7 @@
 //! The lists are not shortened, because a change is judged by comparing those of two versions.
 
 mod contents;
+mod downloads;
 mod listeners;
 mod secrets;
 #[cfg(test)]
@@ -58,6 +59,9 @@ fn of_secrets(config: &ClusterConfig, paths: &RealPaths) -> Vec<Finding> {
     let mut found = Vec::new();
     for secret in secrets::below_roots(config, paths) {
         found.extend(secret.finding(&mut state.resources(secret.service, &lists, &|_| None)));
+    }
+    for overlap in downloads::overlaps(config, paths) {
+        found.extend(overlap.finding(&mut state.resources(overlap.service, &lists, &|_| None)));
     }
     found
 }

@@ -13,7 +13,7 @@ use crate::http::rules::lint::served;
 use crate::plan::files::roots::{CHECK_TIMEOUT, real_path, with_timeout};
 
 /// How many pairs of a rule and a secret are tried, so that a large file cannot delay its own change.
-const PAIRS_TRIED: usize = 4096;
+pub(super) const PAIRS_TRIED: usize = 4096;
 /// Stands for the keys in a directory of `tls.names`.
 const KEY_IN_DIRECTORY: &str = "NAME.key";
 
@@ -26,7 +26,8 @@ impl RealPaths {
     pub(super) fn resolve(config: &ClusterConfig) -> Self {
         let rules = config.services.iter().flat_map(|service| &service.rules);
         let roots: BTreeSet<&Path> = rules.flat_map(Rule::directories).map(|(_, path)| path).collect();
-        let secrets = secrets(config);
+        let mut secrets = secrets(config);
+        secrets.extend(config.services.iter().flat_map(Service::downloads).map(Path::to_owned));
         if roots.is_empty() || secrets.is_empty() {
             return Self::default();
         }
@@ -35,7 +36,7 @@ impl RealPaths {
         Self(with_timeout(CHECK_TIMEOUT, resolve).unwrap_or_default())
     }
 
-    fn of<'p>(&'p self, path: &'p Path) -> &'p Path {
+    pub(super) fn of<'p>(&'p self, path: &'p Path) -> &'p Path {
         self.0.get(path).map_or(path, PathBuf::as_path)
     }
 }

@@ -260,6 +260,37 @@ fn only_keys_and_passwords_are_secrets() {
 }
 
 #[test]
+fn a_named_dot_file_can_be_a_served_secret() {
+    let rules = site("{ files = '/srv', dot_files = '.htpasswd' }");
+    expect(&format!("{rules}\nhttp.basic_auth = '/srv/.htpasswd'"), "as /.htpasswd");
+}
+
+#[test]
+fn downloads_that_a_rule_serves_are_a_mistake() {
+    let below = "/srv/www/data directly, below /data/;";
+    for (rules, expected) in [
+        ("{ files = '/srv/www' }", below),
+        ("{ path_ends = '.pdf', files = '/srv/www' }", below),
+        (r"{ path_regex = '\.(jpg|png)$', files = '/srv/www' }", below),
+        ("{ path_is = '/data/a.pdf', files = '/srv/www' }", below),
+        ("{ files = '/srv/www', try_files = '{path}.html' }", below),
+        ("{ path = '/dl', files = '/srv' }", "below /dl/www/data/;"),
+        ("{ path = '/dl', files = '/srv/www/data' }", "/srv/www/data directly;"),
+        ("{ path = '/dl', files = '/srv/www/data/2026' }", "/srv/www/data directly;"),
+        ("{ files = '/srv/html', link_targets = '/srv/www' }", "/srv/www/data directly;"),
+        ("{ path = '/data', respond = 404 }, { files = '/srv/www' }", ""),
+        ("{ path_is = '/robots.txt', files = '/srv/www' }", ""),
+        ("{ files = '/srv/www/data2' }", ""),
+    ] {
+        let other =
+            "[[site]]\nnames = ['b.test']\nservers = ['10.1.0.1:80']\nhttp.downloads = '/srv/www/data'";
+        expect(&format!("{}\n{other}", site(rules)), expected);
+    }
+    let denial = "http.downloads = '/srv/www/data'\npolicy = [{ path = '/data/', deny = true }]";
+    expect(&format!("{}\n{denial}", site("{ files = '/srv/www' }")), "");
+}
+
+#[test]
 fn symbolic_links_hide_no_served_key() {
     let directory = tempfile::tempdir().unwrap();
     let at = |name: &str| directory.path().join(name);

@@ -109,7 +109,7 @@ impl Authentication {
             }
             Step::Fail(fault) => fault.reason.to_owned(),
             // The client has left, or is to retry with the process that has taken over.
-            step @ (Step::End(_) | Step::Decide) => {
+            step @ (Step::End(_) | Step::Decide | Step::Download) => {
                 protected.trace.end = self.tx.trace.end;
                 return step;
             }

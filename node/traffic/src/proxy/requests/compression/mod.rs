@@ -39,6 +39,11 @@ impl Compression {
         Box::new(Self { may_compress: negotiation.accepts_gzip(), negotiation, encoder: None })
     }
 
+    /// See [`Negotiation::restore_tags`].
+    pub(super) fn restore_tags(&self, head: &mut Vec<u8>) {
+        self.negotiation.restore_tags(head);
+    }
+
     /// Lets another stage `advance`, and compresses its output.
     pub(super) fn around<S: ResponseSink>(
         &mut self,

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, fstat, openat, statat};
 use rustix::io::Errno;
 
+use super::scan::Scan;
 use crate::http::files::{Candidate, Directory, Representation, Role, Script, Usage, Wanted, media_types};
 use crate::proxy::disk::{DirectoryId, OpenDirectory};
 
@@ -21,13 +22,16 @@ use crate::proxy::disk::{DirectoryId, OpenDirectory};
 const SMALL_MAX: u64 = 32 * 1024;
 
 /// Without `NONBLOCK`, opening a named pipe would wait for a writer.
-const READ: OFlags = OFlags::NONBLOCK.union(OFlags::NOCTTY).union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
+pub(super) const READ: OFlags =
+    OFlags::NONBLOCK.union(OFlags::NOCTTY).union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
 
 /// Only the servers need the permission to read a script. This opens a link itself, instead of failing.
-const LOCATE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
+pub(super) const LOCATE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
 
 pub(super) enum Entry {
     File(Found),
+    /// A directory that is to be listed.
+    Directory(Box<Scan>),
     /// The value for the request's history.
     Script(Box<(Arc<Directory>, Script)>),
     /// The request names a directory without its final slash, and its index is a script.
@@ -55,43 +59,53 @@ pub(super) enum FileFailure {
     File(io::Error),
 }
 
-/// The root is resolved unless it is `opened` already, so that a deployment can switch a link to it. That link must not
-/// reveal the keys in `state_dir`.
 pub(super) fn find(
     root: &Path,
     opened: &mut Option<OpenDirectory>,
     wanted: &Wanted,
     state_dir: Option<DirectoryId>,
 ) -> Result<Option<Entry>, FileFailure> {
-    let directory = match opened {
-        Some(directory) => directory,
-        None => opened.insert(OpenDirectory::at(root).map_err(|error| FileFailure::Root(error.into()))?),
-    };
-    Root { path: root, directory, link_targets: &wanted.directory.link_targets, state_dir }
-        .find(wanted)
-        .map_err(FileFailure::File)
+    Root::open(root, opened, wanted, state_dir)?.find(wanted).map_err(FileFailure::File)
 }
 
-struct Opened {
-    file: File,
-    metadata: Metadata,
+pub(super) struct Opened {
+    pub(super) file: File,
+    pub(super) metadata: Metadata,
     /// The path without links, if it had any: relative within the root, and otherwise absolute.
-    resolved: Option<PathBuf>,
+    pub(super) resolved: Option<PathBuf>,
     /// The subdirectory of the root that has the file, if its path had no links.
     parent: Option<OpenDirectory>,
 }
 
-struct Root<'a> {
-    path: &'a Path,
+pub(super) struct Root<'a> {
+    pub(super) path: &'a Path,
     directory: &'a OpenDirectory,
     link_targets: &'a [PathBuf],
-    state_dir: Option<DirectoryId>,
+    pub(super) state_dir: Option<DirectoryId>,
 }
 
-impl Root<'_> {
+impl<'a> Root<'a> {
+    /// The root is resolved unless it is `opened` already, so that a deployment can switch a link to it. That link must
+    /// not reveal the keys in `state_dir`.
+    pub(super) fn open(
+        path: &'a Path,
+        opened: &'a mut Option<OpenDirectory>,
+        wanted: &'a Wanted,
+        state_dir: Option<DirectoryId>,
+    ) -> Result<Self, FileFailure> {
+        let directory = match opened {
+            Some(directory) => directory,
+            None => opened.insert(OpenDirectory::at(path).map_err(|error| FileFailure::Root(error.into()))?),
+        };
+        Ok(Self { path, directory, link_targets: &wanted.directory.link_targets, state_dir })
+    }
+
     fn find(&self, wanted: &Wanted) -> io::Result<Option<Entry>> {
         for candidate in &wanted.candidates {
             let entry = match candidate.usage {
+                Usage::Send if candidate.role == Role::Listing => {
+                    Scan::open(self, &candidate.path, wanted)?.map(Entry::Directory)
+                }
                 Usage::Send => self.load(candidate, wanted)?.map(Entry::File),
                 Usage::Run(_) => self.locate(candidate, wanted)?,
             };
@@ -123,7 +137,7 @@ impl Root<'_> {
     /// The names that the file at `path` also has: [`Opened::resolved`], and those in the directories of other rules.
     ///
     /// These directories are resolved for each request, because a deployment can switch their links at any time.
-    fn other_names(
+    pub(super) fn other_names(
         &self,
         path: &Path,
         resolved: Option<PathBuf>,
@@ -214,7 +228,11 @@ impl Root<'_> {
     }
 
     /// `None` unless the path leads to a regular file.
-    fn open_regular(&self, path: &Path, flags: OFlags) -> io::Result<Option<Opened>> {
+    pub(super) fn open_regular(&self, path: &Path, flags: OFlags) -> io::Result<Option<Opened>> {
+        Ok(self.open_any(path, flags)?.filter(|opened| opened.metadata.is_file()))
+    }
+
+    pub(super) fn open_any(&self, path: &Path, flags: OFlags) -> io::Result<Option<Opened>> {
         let opened = match self.open_without_links(self.directory, path, flags) {
             Err(Errno::LOOP | Errno::NOTDIR) => {
                 self.open_resolved(path, flags).map(|(fd, real)| (fd, None, Some(real)))
@@ -233,7 +251,7 @@ impl Root<'_> {
         };
         let file = File::from(fd);
         let metadata = file.metadata()?;
-        Ok(metadata.is_file().then_some(Opened { file, metadata, resolved, parent }))
+        Ok(Some(Opened { file, metadata, resolved, parent }))
     }
 
     /// The resolved path is opened without links too, in case one has changed meanwhile.
@@ -261,6 +279,9 @@ impl Root<'_> {
         path: &Path,
         flags: OFlags,
     ) -> Result<(OwnedFd, Option<OpenDirectory>), Errno> {
+        if path.as_os_str().is_empty() {
+            return Ok((openat(&directory.fd, ".", flags, Mode::empty())?, None));
+        }
         let (mut opened, mut names) = (None, path.components().peekable());
         while let Some(Component::Normal(name)) = names.next() {
             let parent = opened.as_ref().unwrap_or(directory);

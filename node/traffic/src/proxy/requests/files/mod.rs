@@ -1,6 +1,8 @@
-//! The stage that responds with a static file, or finds the script that is to run.
+//! The stage that responds with a static file or a listing, or finds the script that is to run.
 
+mod listing;
 mod lookup;
+mod scan;
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -9,7 +11,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use self::listing::Listing;
 use self::lookup::{Content, Entry, FileFailure, Found};
+use self::scan::Scan;
+use super::client::ClientFacts;
 use super::own_response::OwnResponse;
 use super::sink::{Progress, ResponseSink};
 use super::transaction::{Step, Transaction};
@@ -48,6 +53,7 @@ enum State {
     Stalled,
     FromMemory(OwnResponse),
     FromDisk(Reader),
+    Listing(Box<Listing>),
 }
 
 impl Serving {
@@ -68,13 +74,27 @@ impl Serving {
         &mut self,
         tx: &mut Transaction,
         sink: &mut impl ResponseSink,
+        client: &impl ClientFacts,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) -> Step {
         let result = match &mut self.state {
             State::Opening(task) => match task.take() {
-                Some(Ok(Some(Entry::File(found)))) if !self.permits(&found) => {
-                    self.refer_to_rules(found, tx, local)
+                Some(Ok(Some(Entry::File(found))))
+                    if !self.permits(found.names.iter().chain(&found.copy_names)) =>
+                {
+                    if let Content::Large(file) = found.content {
+                        local.disk.discard(&self.root, file);
+                    }
+                    refer_to_rules(found.names, found.copy_names, tx)
+                }
+                Some(Ok(Some(Entry::Directory(scan)))) if !self.permits(scan.names().iter()) => {
+                    let names = scan.names();
+                    local.disk.discard(&self.root, scan);
+                    refer_to_rules(names, Vec::new(), tx)
+                }
+                Some(Ok(Some(Entry::Directory(scan)))) => {
+                    self.list(scan, tx, local).map(|()| self.advance(tx, sink, client, buffers, local))
                 }
                 Some(Ok(Some(Entry::Script(script)))) => {
                     tx.history.script = Some(script);
@@ -82,10 +102,14 @@ impl Serving {
                 }
                 Some(Ok(Some(Entry::ScriptDirectory))) => {
                     self.redirect_to_directory(tx, local);
-                    Ok(self.advance(tx, sink, buffers, local))
+                    Ok(self.advance(tx, sink, client, buffers, local))
                 }
-                Some(Ok(Some(Entry::File(found)))) => {
-                    self.respond(found, tx, sink, local).map(|()| self.advance(tx, sink, buffers, local))
+                Some(Ok(Some(Entry::File(found)))) => self
+                    .respond(found, tx, sink, local)
+                    .map(|()| self.advance(tx, sink, client, buffers, local)),
+                // The server expects the file, so this node may lack its copy.
+                Some(Ok(None)) if tx.responder.download.is_some() => {
+                    Err(FileFailure::File(io::Error::new(ErrorKind::NotFound, NOT_FOUND.reason)))
                 }
                 Some(Ok(None)) => Ok(self.lack(NOT_FOUND, By::LocalResponse, Outcome::NotFound, tx)),
                 Some(Err(failure)) => Err(failure),
@@ -95,6 +119,7 @@ impl Serving {
             State::Stalled => Err(no_response()),
             State::FromMemory(response) => Ok(response.advance(tx, sink, local)),
             State::FromDisk(reader) => send_block(reader, tx, sink, buffers, local),
+            State::Listing(listing) => listing.advance(tx, sink, client, local),
         };
         if tx.responder.is_complete {
             tx.trace.end = Some(End::new(By::LocalResponse, Phase::Request));
@@ -106,37 +131,40 @@ impl Serving {
         match self.state {
             State::Opening(task) => local.disk.cancel(&self.root, task),
             State::FromDisk(reader) => reader.close(&mut local.disk),
+            State::Listing(listing) => listing.close(local),
             State::Stalled | State::FromMemory(_) => {}
         }
     }
 
-    /// The bytes of the file that are in memory.
+    /// The bytes of the file or the listing that are in memory.
     pub(super) fn memory(&self) -> usize {
-        if let State::FromMemory(response) = &self.state { response.length } else { 0 }
+        match &self.state {
+            State::FromMemory(response) => response.length,
+            State::Listing(listing) => listing.memory(),
+            State::Opening(_) | State::Stalled | State::FromDisk(_) => 0,
+        }
     }
 
-    fn permits(&self, found: &Found) -> bool {
-        self.permitted.as_ref().is_none_or(|permitted| {
-            found.names.iter().chain(&found.copy_names).all(|name| permitted.contains(name))
-        })
+    fn permits<'n>(&self, mut names: impl Iterator<Item = &'n PathBuf>) -> bool {
+        self.permitted.as_ref().is_none_or(|permitted| names.all(|name| permitted.contains(name)))
     }
 
-    /// Has the rules decide again with the file's names. It is closed meanwhile, because a login can take long.
-    fn refer_to_rules(
-        &self,
-        found: Found,
+    /// Begins the response with a listing.
+    fn list(
+        &mut self,
+        scan: Box<Scan>,
         tx: &mut Transaction,
         local: &mut WorkerLocal,
-    ) -> Result<Step, FileFailure> {
-        if let Content::Large(file) = found.content {
-            local.disk.discard(&self.root, file);
+    ) -> Result<(), FileFailure> {
+        if !tx.request().target().split(|byte| *byte == b'?').next().is_some_and(|path| path.ends_with(b"/"))
+        {
+            local.disk.discard(&self.root, scan);
+            self.redirect_to_directory(tx, local);
+            return Ok(());
         }
-        if tx.history.files.len() + tx.history.copies.len() >= NAMES_CHECKED_MAX {
-            return Err(FileFailure::File(io::Error::other("its links keep changing")));
-        }
-        tx.history.files.extend(found.names);
-        tx.history.copies.extend(found.copy_names);
-        Ok(Step::Decide)
+        self.names = scan.names();
+        self.state = State::Listing(Listing::begin(Arc::clone(&self.root), scan, local)?);
+        Ok(())
     }
 
     /// Begins the response that adds a slash to the request's path, as the relative links of an index need it.
@@ -171,7 +199,12 @@ impl Serving {
                     lines = location;
                     Selected { status: 301, bytes: 0..0 }
                 }
-                None => found.representation.respond(&tx.outgoing.head, now, &mut lines),
+                None => match &tx.responder.download {
+                    Some(download) => {
+                        download.respond(&found.representation, &tx.outgoing.head, now, &mut lines)
+                    }
+                    None => found.representation.respond(&tx.outgoing.head, now, &mut lines),
+                },
             };
         tx.responder.prepare_edited(status, &lines, now);
         self.names = found.names;
@@ -184,8 +217,11 @@ impl Serving {
                     local.disk.discard(&self.root, file);
                     return Err(FileFailure::File(rustix::io::Errno::MFILE.into()));
                 };
-                let body =
-                    if tx.send_own_head(bytes.end - bytes.start, "", sink, local) { bytes } else { 0..0 };
+                let body = if tx.send_own_head(Some(bytes.end - bytes.start), "", sink, local) {
+                    bytes
+                } else {
+                    0..0
+                };
                 State::FromDisk(Reader::new(
                     Arc::clone(&self.root),
                     Arc::new(OpenFile::new(file, permit)),
@@ -200,7 +236,8 @@ impl Serving {
     fn fail(&self, failure: &FileFailure, tx: &mut Transaction, local: &WorkerLocal) -> Step {
         let (FileFailure::Root(error) | FileFailure::File(error)) = failure;
         if !self.has_servers || tx.responder.has_begun() {
-            let path = tx.request().target().split(|byte| *byte == b'?').next().unwrap_or_default();
+            let target = tx.responder.download.as_ref().map_or(tx.request().target(), |it| &it.value);
+            let path = target.split(|byte| *byte == b'?').next().unwrap_or_default();
             let path = cygnet_config::shortened(&String::from_utf8_lossy(path));
             tx.report(&format!("cannot read the file for {path} in {}: {error}", self.root.display()), local);
         }
@@ -228,6 +265,20 @@ impl Serving {
         tx.outcome = Some(outcome);
         tx.fail(fault, End::new(by, Phase::Request))
     }
+}
+
+/// Has the rules decide again with the names of a file and its copy. It is closed meanwhile, because a login can take long.
+fn refer_to_rules(
+    names: Vec<PathBuf>,
+    copies: Vec<PathBuf>,
+    tx: &mut Transaction,
+) -> Result<Step, FileFailure> {
+    if tx.history.files.len() + tx.history.copies.len() >= NAMES_CHECKED_MAX {
+        return Err(FileFailure::File(io::Error::other("its links keep changing")));
+    }
+    tx.history.files.extend(names);
+    tx.history.copies.extend(copies);
+    Ok(Step::Decide)
 }
 
 fn send_block(
@@ -282,7 +333,7 @@ fn wait_for_disk(
 /// What a directory has for a request.
 pub(crate) enum Finding {
     Nothing,
-    /// A file, or a redirect.
+    /// A file, a listing, or a redirect.
     Response,
     Script(Script),
 }
@@ -291,7 +342,7 @@ pub(crate) enum Finding {
 pub(crate) fn find_file(root: &Path, wanted: &Wanted) -> io::Result<Finding> {
     match lookup::find(root, &mut None, wanted, None) {
         Ok(None) => Ok(Finding::Nothing),
-        Ok(Some(Entry::File(_) | Entry::ScriptDirectory)) => Ok(Finding::Response),
+        Ok(Some(Entry::File(_) | Entry::Directory(_) | Entry::ScriptDirectory)) => Ok(Finding::Response),
         Ok(Some(Entry::Script(found))) => Ok(Finding::Script(found.1)),
         Err(FileFailure::Root(error) | FileFailure::File(error)) => Err(error),
     }

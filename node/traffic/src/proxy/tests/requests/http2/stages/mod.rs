@@ -7,6 +7,7 @@ mod compression;
 mod edits;
 mod file_headers;
 mod files;
+mod listings;
 mod ntlm;
 mod policies;
 mod restrictions;
