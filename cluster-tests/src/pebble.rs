@@ -70,6 +70,14 @@ impl Pebble {
     /// # Errors
     /// If Pebble is not installed, or does not respond.
     pub fn start(lifetime: Duration, requires_external_account: bool) -> Result<Self> {
+        Self::start_with("127.0.0.1:8053", lifetime, requires_external_account)
+    }
+
+    /// Like [`Self::start`], for an authority that looks names up at the `resolver`.
+    ///
+    /// # Errors
+    /// If Pebble is not installed, or does not respond.
+    pub fn start_with(resolver: &str, lifetime: Duration, requires_external_account: bool) -> Result<Self> {
         let [certificate, key] = ["pebble.crt", "pebble.key"].map(|name| file(name).display().to_string());
         let options = format!(
             "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2 -subj /CN=pebble \
@@ -88,7 +96,7 @@ impl Pebble {
         names.args(["-http01=", "-https01=", "-tlsalpn01=", "-defaultIPv6=", &format!("-defaultIPv4={VIP}")]);
         let name_server = Process::start("pebble-names", names)?;
         let mut pebble = in_node(NODE, "pebble");
-        pebble.args(["-dnsserver", "127.0.0.1:8053", "-config"]).arg(file("pebble.json"));
+        pebble.args(["-dnsserver", resolver, "-config"]).arg(file("pebble.json"));
         pebble.envs([
             ("PEBBLE_VA_NOSLEEP", "1"),
             ("PEBBLE_WFE_NONCEREJECT", "0"),

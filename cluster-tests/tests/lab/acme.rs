@@ -1,5 +1,8 @@
 //! The pair obtains and renews its certificates from Pebble and step-ca, whatever happens to its nodes meanwhile.
 
+mod export;
+mod updates;
+
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -23,6 +26,8 @@ const LONG: Duration = Duration::from_secs(90 * 86_400);
 /// Pebble reuses one authorization in a hundred even with reuse turned off, so a certificate has several names.
 const NAMES: [&str; 3] = ["mail.test", "imap.test", "smtp.test"];
 const NAME: &str = NAMES[0];
+
+pub(crate) use export::with_exported_certificate;
 
 fn file(name: &str) -> PathBuf {
     Path::new(enter::FILES).join(name)

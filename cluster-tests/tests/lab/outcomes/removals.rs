@@ -66,6 +66,7 @@ const ROWS: &[(&str, &str, &str)] = &[
 const EXEMPT: &[(&str, &str)] = &[
     ("acme.dns", "only renewals use it"),
     ("acme.eab", "only the registration uses it"),
+    ("acme.rfc2136", "only renewals use it"),
     ("api", "only commands use it"),
     ("countries", "a node key; the tests of countries replace and remove the file"),
     ("hook.command", "only events use it"),

@@ -2,20 +2,24 @@
 
 use std::net::IpAddr;
 
-use toml::Value;
 use toml::de::DeValue;
+use toml::{Spanned, Value};
 
+use super::dns::nameserver;
 use super::hook::{arguments, command_like, list};
 use super::show::words;
 use super::tls::password;
 use super::{InDiff, Key, Mask, Shape, Show, keys, put, table, word};
 use crate::limits::{ACME_NAMES_MAX, URL_BYTES_MAX};
-use crate::model::{ACME_CERTIFICATE, Authority, Certificate, ExternalAccount, KeyType};
-use crate::text::problem::{Fault, wrong_type};
+use crate::model::{
+    ACME_CERTIFICATE, Authority, Certificate, ExternalAccount, KeyType, Rfc2136, SecretSource, TsigAlgorithm,
+};
+use crate::text::problem::{Fault, shortened, wrong_type};
 use crate::values::{host_text, quoted, sorted, text_of};
 
 /// Longest email address, profile name or key identifier, in bytes.
 const TEXT_BYTES_MAX: usize = 254;
+const RFC2136_KEYS: &[&str] = &["server", "key_name", "key", "algorithm"];
 
 pub(crate) const ACME: &[Key<Authority>] = keys! {
     /// The URL of the CA's ACME directory.
@@ -62,12 +66,21 @@ pub(crate) const ACME: &[Key<Authority>] = keys! {
     /// Values: a list of at most 64 strings, of which the first is the absolute path of the program.
     ///
     /// The program gets three more arguments: `add` or `remove`, the name of the TXT record, and its value (docs/web/acme.md). Wildcard
-    /// names need this key. Without it, Cygnet uses tls-alpn-01 and http-01. `config diff` hides the arguments.
+    /// names need this key or `rfc2136`. If it fails for another name, that gets tls-alpn-01 or http-01. `config diff` hides the arguments.
     ///
     ///     dns = ["/etc/cygnet/acme-dns"]
     dns, read: Some(|authority, v| put(&mut authority.dns, v, |v| command_like(v, "write dns = [\"/etc/cygnet/acme-dns\"]"))),
         show: |authority| arguments(&authority.dns), in_diff: InDiff::IfPresent, mask: Some(Mask::Arguments),
         shape: Some(Shape::List(&Shape::Text));
+
+    /// The primary name server that takes the records for the dns-01 challenge as dynamic updates, instead of a `dns` program.
+    /// Values: a table with `server`, an address with a port if it is not 53; `key_name`; `key`, an absolute path or `"cluster:NAME"`; and optionally `algorithm`.
+    ///
+    /// The file or cluster secret holds the TSIG key in base64. `algorithm` is `"hmac-sha256"`, which is the default,
+    /// `"hmac-sha384"` or `"hmac-sha512"`.
+    ///
+    ///     rfc2136 = { server = "10.0.0.53", key_name = "acme", key = "cluster:tsig" }
+    rfc2136 = rfc2136, shape: Some(Shape::Record(RFC2136_KEYS));
 
     /// Sets the TLS options for requests to the CA, with the keys of `[service.server.tls]`.
     ///
@@ -80,6 +93,16 @@ pub(crate) const ACME: &[Key<Authority>] = keys! {
 
 words! {
     KeyType: "ecdsa" = Self::Ecdsa, "rsa" = Self::Rsa;
+    TsigAlgorithm: "hmac-sha256" = Self::Sha256, "hmac-sha384" = Self::Sha384, "hmac-sha512" = Self::Sha512;
+}
+
+impl Show for Rfc2136 {
+    fn show(&self) -> Option<Value> {
+        let values = [self.server.show(), self.key_name.show(), self.key.show(), self.algorithm.show()];
+        let entries =
+            RFC2136_KEYS.iter().zip(values).filter_map(|(key, value)| Some(((*key).to_owned(), value?)));
+        Some(Value::Table(entries.collect()))
+    }
 }
 
 impl Show for ExternalAccount {
@@ -96,13 +119,16 @@ pub(crate) fn acme_certificate(text: &str) -> Option<Result<Certificate, Fault>>
     word.eq_ignore_ascii_case(ACME_CERTIFICATE).then(names)
 }
 
-fn names(list: &str) -> Result<Vec<String>, Fault> {
-    let name = |given: &str| match given.parse::<IpAddr>() {
+fn name(given: &str) -> Result<String, Fault> {
+    match given.parse::<IpAddr>() {
         Ok(address) => Ok(address.to_string()),
         Err(_) => {
             host_text(given.strip_prefix("*.").unwrap_or(given), given).map(|()| given.to_ascii_lowercase())
         }
-    };
+    }
+}
+
+fn names(list: &str) -> Result<Vec<String>, Fault> {
     let names = sorted(list.split(',').map(str::trim).map(name).collect::<Result<_, _>>()?);
     if names.len() > ACME_NAMES_MAX {
         let what = format!("{} names, and {ACME_NAMES_MAX} is the limit", names.len());
@@ -151,12 +177,42 @@ fn external_account(value: &DeValue<'_>) -> Result<ExternalAccount, Fault> {
         return Err(Fault::new("expected the keys `id` and `key`, and no others", remedy));
     };
     let id = text_of(id.get_ref(), TEXT_BYTES_MAX, "\"kid-1\"")?;
-    let key = password(key.get_ref()).map_err(|_| {
-        let remedy = "write \"/etc/cygnet/eab.key\" or \"cluster:NAME\", never the key itself";
-        Fault::new(
-            "`key` is neither an absolute path nor the name of a secret that the cluster stores",
-            remedy,
-        )
-    })?;
-    Ok(ExternalAccount { id, key })
+    Ok(ExternalAccount { id, key: key_source(key.get_ref())? })
+}
+
+fn rfc2136(value: &DeValue<'_>) -> Result<Rfc2136, Fault> {
+    let remedy = "write rfc2136 = { server = \"10.0.0.53\", key_name = \"acme\", key = \"cluster:NAME\" }";
+    let table = value.as_table().ok_or_else(|| wrong_type("a table", value, remedy))?;
+    if let Some(unknown) =
+        table.keys().map(|key| key.get_ref().as_ref()).find(|key| !RFC2136_KEYS.contains(key))
+    {
+        let what = format!("unknown key `{}`", shortened(unknown));
+        return Err(Fault::new(what, format!("known here: {}", RFC2136_KEYS.join(", "))));
+    }
+    let required = |key: &str| {
+        table.get(key).map(Spanned::get_ref).ok_or_else(|| Fault::new(format!("`{key}` is missing"), remedy))
+    };
+    let key_name = text_of(required("key_name")?, TEXT_BYTES_MAX, "\"acme\"")?.to_ascii_lowercase();
+    let key_name = key_name.strip_suffix('.').unwrap_or(&key_name);
+    host_text(key_name, key_name)?;
+    let algorithm = table.get("algorithm").map(|algorithm| word(algorithm.get_ref())).transpose()?;
+    Ok(Rfc2136 {
+        server: nameserver(required("server")?)?,
+        key_name: key_name.to_owned(),
+        key: key_source(required("key")?)?,
+        algorithm: algorithm.unwrap_or_default(),
+    })
+}
+
+/// The message does not quote the value, which may be the key itself.
+fn key_source(value: &DeValue<'_>) -> Result<SecretSource, Fault> {
+    password(value).map_err(|_| {
+        let what = "`key` is neither an absolute path nor the name of a secret that the cluster stores";
+        Fault::new(what, "write the path of its file or \"cluster:NAME\", never the key itself")
+    })
+}
+
+/// Parses one name of a certificate.
+pub(super) fn certificate_name(value: &DeValue<'_>) -> Result<String, Fault> {
+    name(&text_of(value, TEXT_BYTES_MAX, "\"mail.example.org\"")?)
 }

@@ -55,7 +55,7 @@ fn nameservers(value: &DeValue<'_>) -> Result<Vec<SocketAddr>, Fault> {
     all.iter().map(|one| nameserver(one.get_ref())).collect()
 }
 
-fn nameserver(value: &DeValue<'_>) -> Result<SocketAddr, Fault> {
+pub(super) fn nameserver(value: &DeValue<'_>) -> Result<SocketAddr, Fault> {
     let has_port = value.as_str().is_some_and(|text| text.parse::<SocketAddr>().is_ok());
     if has_port { target(value) } else { address(value).map(|ip: IpAddr| SocketAddr::new(ip, PORT)) }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use toml::Value;
 use toml::de::DeValue;
 
+use super::acme::certificate_name;
 use super::tls::password;
 use super::{InDiff, Key, Mask, Shape, Words, keys, put, table};
 use crate::limits::{
@@ -43,8 +44,17 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     ///   `"files-differ"`, `"link-lost"`, `"log-stopped"`, `"table-full"` or `"spread-impaired"`.
     ///
     ///     events = ["active", "server-down", "alert"]
-    events = events, required: Some("[\"active\"]"), in_diff: InDiff::Always,
+    events = events, default: Some("none; required unless `certificate` is set"), in_diff: InDiff::IfPresent,
         shape: Some(Shape::List(&Shape::of::<Trigger>()));
+
+    /// Gives the command the ACME certificate for this name with its private key, whenever there is a new one (docs/web/acme.md).
+    /// Values: a name that an ACME certificate of a site or service covers.
+    /// Applies to: hooks with `command`, and without `events`.
+    ///
+    /// Each node must permit that, with `export_certificates` in its node file.
+    ///
+    ///     certificate = "mail.example.org"
+    certificate = certificate_name;
 
     /// Restricts the hook to events about these virtual addresses, services or other subjects.
     /// Values: a list of 1 to 256 subjects, written as `cygnet events` shows them.

@@ -11,13 +11,15 @@ use ipnet::IpNet;
 use toml::Spanned;
 use toml::de::DeValue;
 
+use super::acme::certificate_name;
 use super::show::Show;
 use super::{Key, Shape, keys, put};
 use crate::limits::{
-    LOG_ENTRIES_MAX, LOG_ENTRIES_MIN, LOG_MIB_MAX, MIB, TRACKED_MAX, WEIGHT_MAX, WORKERS_MAX,
+    HOOKS_MAX, LOG_ENTRIES_MAX, LOG_ENTRIES_MIN, LOG_MIB_MAX, MIB, TRACKED_MAX, WEIGHT_MAX, WORKERS_MAX,
 };
 use crate::model::{ApiRoles, Member, NodeConfig, NodeVip, Remote, Source};
 use crate::text::problem::{Fault, wrong_type};
+use crate::values::http_values::list;
 use crate::values::{
     self, PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX, integer, interface, listen_inet, name, path,
 };
@@ -107,6 +109,14 @@ pub(crate) const NODE: &[Key<NodeConfig>] = keys! {
     ///
     ///     countries = "/usr/share/GeoIP/GeoLite2-Country.mmdb"
     countries = |v| path(v, PATH_BYTES_MAX);
+
+    /// Permits hooks to get the certificates for these names with their private keys (docs/web/acme.md).
+    /// Values: a list of up to 16 names, as in the `certificate` of a hook.
+    ///
+    /// The key also serves for all other names of its certificate. `cygnet upgrade` applies a change.
+    ///
+    ///     export_certificates = ["mail.example.org"]
+    export_certificates = |v| list(v, HOOKS_MAX, certificate_name);
 
     /// Restricts the API socket to the listed local users and groups.
     ///
@@ -380,6 +390,7 @@ pub(crate) fn default_node() -> NodeConfig {
         per_vip: BTreeMap::new(),
         cluster: String::new(),
         countries: None,
+        export_certificates: Vec::new(),
         roles: None,
         remote: None,
         metrics: None,

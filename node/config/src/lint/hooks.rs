@@ -1,4 +1,4 @@
-//! Finds the hooks whose `about` names a subject that no event has.
+//! Finds the hooks whose `about` names a subject that no event has, or whose `certificate` is never ordered.
 
 use crate::finding::{Cause, Finding};
 use crate::model::{ClusterConfig, HOOK, Hook};
@@ -20,6 +20,26 @@ const SUBJECTS: [&str; 11] = [
 ];
 
 pub(super) fn findings(cluster: &ClusterConfig) -> Vec<Finding> {
+    let mut found = unknown_subjects(cluster);
+    found.extend(cluster.hooks.iter().filter_map(|hook| unknown_certificate(hook, cluster)));
+    found
+}
+
+fn unknown_certificate(hook: &Hook, cluster: &ClusterConfig) -> Option<Finding> {
+    let name = hook.certificate.as_ref()?;
+    let wildcard = name.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+    let mut ordered = cluster.tls_listeners().flat_map(|(_, tls)| tls.ordered_names());
+    if ordered.any(|it| it == *name || Some(&it) == wildcard.as_ref()) {
+        return None;
+    }
+    let what = format!("no certificate is ordered for {name}, so the hook never runs");
+    let key = format!("hook[{}].certificate", hook.name);
+    let problem =
+        Problem::new(CLUSTER_FILE, key.clone(), what, "add the name to a site, or to `acme:` of a service");
+    Some(Finding::new(Cause::UnknownSubject, problem).about(format!("{key} {name}")))
+}
+
+fn unknown_subjects(cluster: &ClusterConfig) -> Vec<Finding> {
     if cluster.hooks.iter().all(|hook| hook.about.is_empty()) {
         return Vec::new();
     }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use super::local_names::{is_local, is_within};
 use super::{ClusterConfig, Page, SecretSource, TlsConnect};
@@ -40,8 +40,10 @@ pub struct Authority {
     pub keys: Vec<KeyType>,
     /// The external account binding.
     pub eab: Option<ExternalAccount>,
-    /// The program that edits DNS records for dns-01, with its arguments; empty for the other challenges.
+    /// The program that edits DNS records for dns-01, with its arguments; empty if there is none.
     pub dns: Vec<String>,
+    /// The name server that takes these records as updates, instead of a program.
+    pub rfc2136: Option<Rfc2136>,
 }
 
 impl Default for Authority {
@@ -54,6 +56,7 @@ impl Default for Authority {
             keys: vec![KeyType::Ecdsa],
             eab: None,
             dns: Vec::new(),
+            rfc2136: None,
         }
     }
 }
@@ -117,10 +120,21 @@ impl Authority {
         PUBLIC_AUTHORITIES.iter().any(|domain| is_within(host.trim_end_matches('.'), domain))
     }
 
+    /// Whether the records for dns-01 can be published.
+    #[must_use]
+    pub fn has_dns(&self) -> bool {
+        !self.dns.is_empty() || self.rfc2136.is_some()
+    }
+
+    /// The keys of the external account and of the name server.
+    pub fn secrets(&self) -> impl Iterator<Item = &SecretSource> {
+        self.eab.iter().map(|eab| &eab.key).chain(self.rfc2136.iter().map(|updates| &updates.key))
+    }
+
     /// Whether it can validate these names: a wildcard needs dns-01, and a local name a private authority.
     #[must_use]
     pub fn can_validate(&self, names: &[String]) -> bool {
-        let lacks_dns = self.dns.is_empty() && names.iter().any(|name| name.starts_with('*'));
+        let lacks_dns = !self.has_dns() && names.iter().any(|name| name.starts_with('*'));
         let refuses_local = self.is_public() && names.iter().any(|name| is_local(name));
         !(lacks_dns || refuses_local)
     }
@@ -143,6 +157,31 @@ pub struct ExternalAccount {
     pub id: String,
     /// The location of the MAC key, which is in base64url.
     pub key: SecretSource,
+}
+
+/// A primary name server that takes dynamic updates (RFC 2136), which are signed with TSIG (RFC 8945).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Rfc2136 {
+    /// Its address.
+    pub server: SocketAddr,
+    /// The name by which it knows the key.
+    pub key_name: String,
+    /// The location of the key, which is in base64.
+    pub key: SecretSource,
+    /// The algorithm of the key.
+    pub algorithm: TsigAlgorithm,
+}
+
+/// The algorithm of a TSIG key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum TsigAlgorithm {
+    /// `hmac-sha256`
+    #[default]
+    Sha256,
+    /// `hmac-sha384`
+    Sha384,
+    /// `hmac-sha512`
+    Sha512,
 }
 
 impl ClusterConfig {

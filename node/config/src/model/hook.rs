@@ -14,13 +14,18 @@ pub const DEFAULT_RETRY_FOR: Duration = Duration::from_secs(3600);
 /// The prefix of the kind and the subject of events about hooks. Such events trigger no hooks.
 pub const HOOK: &str = "hook";
 
+/// The kind of the event that has a hook deliver its certificate.
+pub const CERTIFICATE_EVENT: &str = "certificate";
+
 /// A command that is run, or a URL that is called, for some events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hook {
     /// The name, unique among the hooks.
     pub name: String,
-    /// The events that trigger the hook; at least one.
+    /// The events that trigger the hook; at least one, unless it has a certificate.
     pub events: Vec<Trigger>,
+    /// The name whose certificate and key the command gets whenever they change, instead of events.
+    pub certificate: Option<String>,
     /// The subjects that the hook is restricted to, as `cygnet events` shows them; empty for all.
     pub about: Vec<String>,
     /// The absolute path of the program and its arguments; empty for a webhook.
@@ -130,6 +135,7 @@ impl Hook {
         Self {
             name: name.into(),
             events: Vec::new(),
+            certificate: None,
             about: Vec::new(),
             command: Vec::new(),
             url: None,
@@ -168,6 +174,9 @@ impl Hook {
     /// Whether an event triggers this hook. Events that hooks cause never do, because that would loop.
     #[must_use]
     pub fn wants(&self, event: &Event) -> bool {
+        if self.certificate.is_some() {
+            return event.kind == CERTIFICATE_EVENT && event.subject == format!("{HOOK} {}", self.name);
+        }
         let is_about = self.about.is_empty() || self.about.contains(&event.subject);
         let condition = ConditionKind::of_event(&event.kind);
         // The end of a condition goes to the hooks that got its beginning.

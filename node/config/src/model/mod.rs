@@ -32,7 +32,10 @@ mod vip;
 use std::collections::{BTreeMap, HashMap};
 
 pub use acl::{Acl, AclEntry, AclMatch};
-pub use acme::{ACME_CERTIFICATE, Authority, ExternalAccount, KeyType, LETS_ENCRYPT, LETS_ENCRYPT_STAGING};
+pub use acme::{
+    ACME_CERTIFICATE, Authority, ExternalAccount, KeyType, LETS_ENCRYPT, LETS_ENCRYPT_STAGING, Rfc2136,
+    TsigAlgorithm,
+};
 pub use check::{
     Check, CheckKind, DEFAULT_CHECK_INTERVAL, DEFAULT_CHECK_TIMEOUT, DEFAULT_FALL, DEFAULT_RISE,
     FastCgiCheck, HttpCheck, HttpMethod, HttpVersion, PatroniCheck, ProtocolCheck, Role, STATUS_RANGES_MAX,
@@ -43,7 +46,7 @@ pub use dsr::{Direct, DsrBinding};
 pub use edit::{Change, HeaderEdit};
 pub use fastcgi::{FallbackQuery, FallbackScript, FastCgi, ScriptPattern};
 pub use forward::{DataPath, Forward};
-pub use hook::{DEFAULT_HOOK_TIMEOUT, DEFAULT_RETRY_FOR, HOOK, Hook, HookKind, Trigger};
+pub use hook::{CERTIFICATE_EVENT, DEFAULT_HOOK_TIMEOUT, DEFAULT_RETRY_FOR, HOOK, Hook, HookKind, Trigger};
 pub use hostname::{AddressFamily, Dns, HostName, Resolve, host_names};
 pub use http::{
     Auth, Balance, ByteSize, Compress, Forwarded, Http, HttpFile, Redirect, Retry, SameSite, SiteTest,
@@ -148,7 +151,7 @@ impl ClusterConfig {
         let of_checks =
             self.checks().flat_map(|(of, check)| check.passwords().map(move |(_, source)| (of, source)));
         let of_hooks = self.hooks.iter().filter_map(|hook| Some((hook.name.as_str(), hook.secret.as_ref()?)));
-        let of_authorities = self.acme.iter().filter_map(|it| Some((it.host(), &it.eab.as_ref()?.key)));
+        let of_authorities = self.acme.iter().flat_map(|it| it.secrets().map(|source| (it.host(), source)));
         for (of, source) in of_checks.chain(of_hooks).chain(of_authorities) {
             if let SecretSource::Cluster(name) = source {
                 named.entry(name).or_default().push(of);

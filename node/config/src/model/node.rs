@@ -32,6 +32,8 @@ pub struct NodeConfig {
     pub cluster: String,
     /// The country database (MaxMind's format) for access lists that name countries.
     pub countries: Option<PathBuf>,
+    /// The names whose certificates a hook may get with their keys.
+    pub export_certificates: Vec<String>,
     /// The roles on the API socket; with `None`, any user who can open it is an operator.
     pub roles: Option<ApiRoles>,
     /// The remote API, if it is enabled.

@@ -3,7 +3,9 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use super::{CLUSTER_CERTIFICATE, Certificate, ClusterConfig, HttpFile, KeySource, Service, TlsConnect, Vip};
+use super::{
+    Authority, CLUSTER_CERTIFICATE, Certificate, ClusterConfig, HttpFile, KeySource, Service, TlsConnect, Vip,
+};
 
 /// The location of a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -42,7 +44,7 @@ impl ClusterConfig {
         self.checks()
             .flat_map(|(_, check)| check.passwords().map(|(_, source)| source))
             .chain(self.hooks.iter().flat_map(|hook| &hook.secret))
-            .chain(self.acme.iter().filter_map(|authority| Some(&authority.eab.as_ref()?.key)))
+            .chain(self.acme.iter().flat_map(Authority::secrets))
             .filter_map(|secret| match secret {
                 SecretSource::File(path) => Some(path.as_path()),
                 SecretSource::Cluster(_) => None,

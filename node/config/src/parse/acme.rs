@@ -28,6 +28,13 @@ pub(crate) fn authorities(root: &Section<'_>, report: &mut Report<'_>) -> Vec<Au
             let fault = Fault::new("differs from the first [[acme]]", "give all authorities the same `keys`");
             section.fault(report, "keys", fault);
         }
+        if section.has("dns") && section.has("rfc2136") {
+            section.fault(
+                report,
+                "rfc2136",
+                Fault::new("`dns` and `rfc2136` are both set", "remove one of them"),
+            );
+        }
         all.push(authority);
     }
     all
@@ -67,7 +74,7 @@ fn obstacle(names: &[String], authorities: &[Authority]) -> Option<Fault> {
         return Some(Fault::new("there are no names to order a certificate for", remedy));
     }
     if !authorities.iter().any(|authority| authority.can_validate(names)) {
-        let remedy = "add `dns` to [[acme]], or name a certificate in `certificate`";
+        let remedy = "add `rfc2136` or `dns` to [[acme]], or name a certificate in `certificate`";
         return Some(Fault::new("a certificate for a wildcard name needs the dns-01 challenge", remedy));
     }
     let refuses_addresses = |it: &Authority| it.directory == LETS_ENCRYPT && it.profile.is_none();

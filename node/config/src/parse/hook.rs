@@ -15,7 +15,7 @@ pub(crate) fn hook(
     vips: Option<&[Vip]>,
 ) -> Option<Hook> {
     let mut hook = Hook::new("");
-    let is_valid = tables::read(HOOK, section, report, &mut hook);
+    let is_valid = tables::read(HOOK, section, report, &mut hook) & has_one_trigger(section, report);
     taken.claim(section, report, "name", &hook.name);
     let tls = tls::own_tls(section, report)?;
     let fault = match (section.has("command"), section.has("url")) {
@@ -53,4 +53,17 @@ pub(crate) fn hook(
         section.fault(report, "about", Fault::new(what, "after a rename, write the new name here too"));
     }
     is_valid.then_some(Hook { tls, ..hook })
+}
+
+/// Reports a hook that has neither `events` nor `certificate`, or keys for both.
+fn has_one_trigger(section: &Section<'_>, report: &mut Report<'_>) -> bool {
+    if !section.has("certificate") {
+        return section.required(report, "events", "[\"active\"]", |_| Ok(())).is_some();
+    }
+    let unfit = ["events", "about", "url", "latest_only", "verify"].into_iter().find(|key| section.has(key));
+    if let Some(key) = unfit {
+        let what = "a hook with `certificate` runs its command whenever that changes";
+        section.fault(report, key, Fault::new(what, "remove it"));
+    }
+    unfit.is_none()
 }

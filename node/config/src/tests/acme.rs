@@ -41,11 +41,13 @@ fn a_site_orders_a_certificate_for_its_names_unless_it_has_another() {
 fn authorities_are_printed_and_compared_without_their_secrets() {
     let authorities = "[[acme]]\ndirectory = 'https://ca.test/dir'\nemail = 'a@example.org'\nprofile = 'short'\n\
                        keys = ['rsa', 'ecdsa']\neab = { id = 'kid', key = 'cluster:eab' }\ndns = ['/bin/dns', 's3cret']\n\
-                       tls.authorities = '/ca.crt'\n[[acme]]\nkeys = ['ecdsa', 'rsa']\n";
+                       tls.authorities = '/ca.crt'\n[[acme]]\nkeys = ['ecdsa', 'rsa']\n\
+                       rfc2136 = { server = '10.0.0.53', key_name = 'Acme.', key = 'cluster:tsig', algorithm = 'hmac-sha512' }";
     let text = file("acme:*.example.org,2001:db8::1", authorities);
     let cluster = parse_cluster(&text, "c").map_err(|problems| printed(&problems)).unwrap();
     assert_eq!(parse_cluster(&to_toml(&cluster), "c").unwrap(), cluster);
     assert_eq!(cluster.stored_secrets()["eab"], ["ca.test"]);
+    assert!(cluster.stored_secrets().contains_key("tsig"));
     let changes: String = diff(&ClusterConfig::default(), &cluster).iter().map(ToString::to_string).collect();
     assert!(changes.contains("+ acme #1: directory https://ca.test/dir"), "{changes}");
     assert!(!changes.contains("s3cret") && !without_secrets(&text).contains("s3cret"), "{changes}");
@@ -70,6 +72,23 @@ fn mistakes_are_refused_with_their_cause() {
         ("acme:a.test", "[[acme]]\nemail = 'mailto:a@a.test'", "not an email address"),
         ("acme:a.test", "[[acme]]\neab = { id = 'kid', key = 's3cret' }", "never the key itself"),
         ("acme:a.test", "[[acme]]\ndns = 'acme-dns'", "dns = ["),
+        ("acme:a.test", "[[acme]]\nrfc2136 = { server = '10.0.0.1', key = '/k' }", "`key_name` is missing"),
+        (
+            "acme:a.test",
+            "[[acme]]\nrfc2136 = { server = '10.0.0.1', key_name = 'a', key = 's3cret' }",
+            "never the key",
+        ),
+        ("acme:a.test", "[[acme]]\nrfc2136 = { secret = 's3cret' }", "known here: server"),
+        (
+            "acme:a.test",
+            "[[acme]]\ndns = ['/a']\nrfc2136 = { server = '::1', key_name = 'a', key = '/k' }",
+            "both set",
+        ),
+        (
+            "acme:a.test",
+            "[[hook]]\nname = 'h'\ncertificate = 'a.test'\nurl = 'https://a/'",
+            "runs its command",
+        ),
     ] {
         let problems = printed(&parse_cluster(&file(certificate, more), "c").unwrap_err());
         assert!(problems.contains(cause) && !problems.contains("s3cret"), "{certificate} {more}: {problems}");
@@ -115,4 +134,15 @@ fn the_names_and_contacts_that_lets_encrypt_always_refuses_are_known() {
     assert_eq!((public.contact(), private.contact()), (None, Some("a@Example.org")));
     let directories = [model::LETS_ENCRYPT, model::LETS_ENCRYPT_STAGING];
     assert_eq!(directories.map(model::Authority::is_staging), [false, true]);
+}
+
+#[test]
+fn a_hook_can_deliver_only_a_certificate_that_is_ordered() {
+    for (name, is_ordered) in [("Mail.example.org", true), ("*.example.org", true), ("example.org", false)] {
+        let more =
+            format!("[[acme]]\ndns = ['/a']\n[[hook]]\nname = 'h'\ncommand = ['/b']\ncertificate = '{name}'");
+        let cluster = parse_cluster(&file("acme:*.example.org", &more), "c").unwrap();
+        assert_eq!(parse_cluster(&to_toml(&cluster), "c").unwrap(), cluster);
+        assert_eq!(printed(&reported(&cluster)).contains("the hook never runs"), !is_ordered, "{name}");
+    }
 }

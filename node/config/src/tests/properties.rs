@@ -255,7 +255,7 @@ prop_compose! {
         let name = format!("h{index}");
         let follows_holder = latest_only && events.contains(&Trigger::Active);
         let verify = if follows_holder && about.is_empty() { command.clone() } else { Vec::new() };
-        Hook { name, events, about, command, url, header, secret, tls, timeout, retry_for, latest_only, verify, local }
+        Hook { name, events, certificate: None, about, command, url, header, secret, tls, timeout, retry_for, latest_only, verify, local }
     }
 }
 

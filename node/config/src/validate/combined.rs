@@ -356,5 +356,8 @@ fn unsupported_if_standalone(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<
         cluster.vips.iter().map(|vip| problem(format!("vip[{}]", vip.name), "a virtual address", grow));
     let init = "remove it, or write a node file and create a cluster (docs/start/tutorial.md)";
     let acls = cluster.acls.iter().filter(|acl| acl.names_countries());
-    vips.chain(acls.map(|acl| problem(format!("acl[{}]", acl.name), "a country entry", init))).collect()
+    let acls = acls.map(|acl| problem(format!("acl[{}]", acl.name), "a country entry", init));
+    let hooks = cluster.hooks.iter().filter(|hook| hook.certificate.is_some());
+    let hooks = hooks.map(|hook| problem(format!("hook[{}]", hook.name), "the export of a key", init));
+    vips.chain(acls).chain(hooks).collect()
 }

@@ -28,7 +28,11 @@ fn problems(node: &NodeConfig, text: &str) -> Result<Vec<Problem>, String> {
     let mut problems = unusable_files(&without_future_logs(&checked.cluster));
     let of_acme = acme::preflight::problems(node, &checked.cluster, &nothing, &Default::default());
     // Shared files and stored keys arrive with the log.
-    problems.extend(of_acme.into_iter().filter(|problem| !problem.key.ends_with(".eab")));
+    problems.extend(
+        of_acme
+            .into_iter()
+            .filter(|problem| ![".eab", ".rfc2136"].iter().any(|key| problem.key.ends_with(key))),
+    );
     problems
         .retain(|problem| problem.unusable_file.as_ref().is_none_or(|path| SharedFile::of(path).is_none()));
     problems.extend(network_problems(node, &checked, &nothing, Some(&Inputs::default()))?);

@@ -88,7 +88,8 @@ impl AcmeState {
         }
     }
 
-    pub(super) fn issued(&self) -> Arc<CertificateIndex> {
+    #[must_use]
+    pub fn issued(&self) -> Arc<CertificateIndex> {
         Arc::clone(&self.issued.borrow())
     }
 }

@@ -95,6 +95,15 @@ impl CertificateIndex {
         labels.take(BELOW_WILDCARD_MAX).map(|label| format!("{label}.{parent}")).collect()
     }
 
+    /// The best certificates for a name that clients accept, one for each type of key.
+    #[must_use]
+    pub fn accepted(&self, name: &str, now: i64) -> Vec<Arc<IssuedCertificate>> {
+        let name = [name.to_owned()];
+        let assignments = self.assign(&name, &Self::default(), now);
+        let own = assignments.iter().filter(|assignment| assignment.names == name);
+        own.flat_map(Assignment::certificates).filter(|it| it.is_accepted(now)).cloned().collect()
+    }
+
     /// Groups the `wanted` names by their best certificate, and leaves out those that have none. `formers` were presented
     /// before, and may come from files. The first group is the one for clients without a server name.
     #[must_use]

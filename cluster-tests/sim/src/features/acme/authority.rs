@@ -38,6 +38,8 @@ pub struct Authority {
     pub orders: Vec<Order>,
     /// The time of each, seconds since 1970.
     pub failed_validations: Vec<i64>,
+    /// The names for which the DNS command fails.
+    pub foreign: BTreeSet<String>,
     /// The tokens that have a TXT record.
     pub dns: BTreeSet<String>,
 }
@@ -79,7 +81,14 @@ impl Authority {
         self.requests += 1;
         match &task.step {
             Step::AddDnsRecords(order) => {
-                self.dns.extend(order.dns_challenges().into_iter().map(|it| it.token));
+                let challenges = order.dns_challenges().into_iter();
+                let (foreign, own): (Vec<_>, Vec<_>) =
+                    challenges.partition(|it| self.foreign.contains(&it.name));
+                self.dns.extend(own.into_iter().map(|it| it.token));
+                if !foreign.is_empty() {
+                    let scope = Scope::Names(foreign.into_iter().map(|it| it.name).collect());
+                    return Err(StepError { scope, ..refused("no such zone") });
+                }
             }
             Step::RemoveDnsRecords(stale) => {
                 self.dns.retain(|token| stale.iter().all(|it| it.token != *token));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use cygnet_base::secrets::PrivatePem;
 use cygnet_config::model::KeyType;
 use cygnet_daemon::features::acme::publish::issued_certificates;
+use cygnet_daemon::features::acme::record::ChallengeKind;
 use cygnet_sim::features::acme::{NAMES, ONE_AUTHORITY, WITH_DNS};
 use cygnet_sim::random::Random;
 use cygnet_traffic::tls::CertificateIndex;
@@ -144,4 +145,52 @@ fn a_lost_name_ends_no_other_and_is_retried_within_the_limits_of_lets_encrypt() 
     cluster.authority().dead.clear();
     cluster.settle_after(DAY);
     assert!(cluster.serves(&names, &names[1], 0) && cluster.states(1).len() == 1);
+}
+
+#[test]
+fn each_name_gets_a_challenge_that_suits_it() {
+    use ChallengeKind::{Dns, Http, TlsAlpn};
+    // The names of a certificate, those outside of the own zone, the challenges that fail, and the failed validations.
+    for (names, foreign, failing, failures) in [
+        ("*.x.org,x.org,y.org,z.org", &["y.org", "z.org"][..], &[][..], 0),
+        ("*.x.org,y.org", &["y.org"], &[TlsAlpn], 1),
+        ("y.org", &["y.org"], &[], 0),
+        ("y.org", &[], &[Dns], 1),
+        ("x.org", &[], &[TlsAlpn, Http], 0),
+    ] {
+        let mut cluster = Cluster::new(false, WITH_DNS);
+        cluster.acme().configure(&[names], WITH_DNS);
+        cluster.authority().foreign.extend(foreign.iter().map(ToString::to_string));
+        cluster.authority().failing = failing.to_vec();
+        cluster.run(40);
+        assert_eq!((cluster.issued(), cluster.state(1).error), (1, None), "{names}");
+        let orders = cluster.authority().orders.len();
+        cluster.run_at(61 * DAY);
+        assert_eq!((cluster.issued(), cluster.authority().orders.len()), (2, orders + 1), "{names}");
+        assert_eq!(cluster.authority().failed_validations.len(), failures, "{names}");
+        assert!(cluster.authority().dns.is_empty());
+    }
+}
+
+#[test]
+fn the_names_beside_a_wildcard_get_a_certificate_while_dns_fails() {
+    let names = ["*.x.org", "x.org"].map(str::to_owned);
+    let mut cluster = Cluster::new(false, WITH_DNS);
+    cluster.acme().configure(&[&names.join(",")], WITH_DNS);
+    cluster.acme().unwatch();
+    cluster.authority().foreign.extend(names.clone());
+    cluster.run(50);
+    assert!(cluster.serves(&names, "x.org", 80) && !cluster.serves(&names, "*.x.org", 0));
+}
+
+#[test]
+fn three_challenges_take_turns_within_the_limits_of_lets_encrypt() {
+    let mut cluster = Cluster::new(false, WITH_DNS);
+    cluster.acme().unwatch();
+    cluster.authority().failing = vec![ChallengeKind::Dns, ChallengeKind::TlsAlpn];
+    for delay in [0, MINUTE, 10 * MINUTE] {
+        cluster.settle_after(delay);
+    }
+    let names: Vec<String> = NAMES.split(',').map(str::to_owned).collect();
+    assert!(names.iter().all(|name| cluster.serves(&names, name, 80)));
 }

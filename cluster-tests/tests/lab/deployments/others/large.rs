@@ -159,3 +159,53 @@ END
     };
     deployment.try_out()
 }
+
+#[test]
+#[ignore = "make examples-check"]
+fn postfix_presents_each_certificate_that_a_hook_delivers() -> Result<()> {
+    enter::lab(|| {
+        let folder = Path::new(enter::FILES).join("postfix");
+        let etc = folder.join("etc");
+        fs::create_dir_all(&etc)?;
+        fs::create_dir_all(folder.join("queue"))?;
+        let at = folder.display();
+        let main = format!(
+            "compatibility_level = 3.6\nmyhostname = mail.test\nqueue_directory = {at}/queue\ndata_directory = {at}/data\n\
+             maillog_file = {at}/log\nmaillog_file_prefixes = {at}\ninet_protocols = ipv4\nalias_maps =\n\
+             smtpd_peername_lookup = no\nsmtpd_tls_security_level = may\nsmtpd_tls_chain_files = {at}/etc/mail.pem\n"
+        );
+        fs::write(etc.join("main.cf"), main)?;
+        let master = "25 inet n - n - - smtpd\npostlog unix-dgram n - n - 1 postlogd\ntlsmgr unix - - n 1000? 1 tlsmgr\n\
+                      proxymap unix - - n - - proxymap\nanvil unix - - n - 1 anvil\n";
+        fs::write(etc.join("master.cf"), master)?;
+        // The guide's script for the mail server, without SSH before it.
+        let guide = include_str!("../../../../../docs/web/acme.md");
+        let script = guide
+            .split("#!/bin/sh\n")
+            .nth(1)
+            .and_then(|rest| rest.split("```").next())
+            .context("no script")?;
+        let script =
+            format!("export MAIL_CONFIG={at}/etc\n{}", script.replace("/etc/postfix", &format!("{at}/etc")));
+        let mut postfix = None;
+        crate::acme::with_exported_certificate(&script, |certificate| {
+            if postfix.is_none() {
+                let mut command = in_node("backend1", "sh");
+                command.args([
+                    "-c",
+                    &format!("postfix -c {at}/etc check; exec /usr/lib/postfix/sbin/master -c {at}/etc -d"),
+                ]);
+                postfix = Some(Process::start("postfix", command)?);
+            }
+            let expected = String::from_utf8(certificate.to_pem()?)?;
+            until(6 * LIMIT, "the certificate after STARTTLS", || {
+                std::thread::sleep(std::time::Duration::from_millis(200));
+                let mut client = in_node("lb1", "openssl");
+                let shown =
+                    client.args(["s_client", "-starttls", "smtp", "-connect", "10.1.0.11:25"]).output()?;
+                Ok(String::from_utf8_lossy(&shown.stdout).contains(&expected).then_some(()))
+            })
+            .with_context(|| fs::read_to_string(folder.join("log")).unwrap_or_default())
+        })
+    })
+}

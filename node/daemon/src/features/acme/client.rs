@@ -1,18 +1,18 @@
 //! Carries out one step. Each starts from the account and the URL of the order alone, so any node can run any step.
 
+mod dns;
 mod problem;
 mod x509;
 
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::http::StatusCode;
 use base64::alphabet::{STANDARD, URL_SAFE};
 use base64::engine::general_purpose::NO_PAD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use cygnet_config::model::{ExternalAccount, KeyType};
+use cygnet_config::model::{ExternalAccount, KeyType, SecretSource};
 use cygnet_ha::consensus::Handle;
 use cygnet_traffic::tls::KeptCertificates;
 use instant_acme::{
@@ -20,23 +20,20 @@ use instant_acme::{
     Identifier, NewAccount, NewOrder,
 };
 use openssl::base64::{decode_block, encode_block};
-use openssl::sha::sha256;
 
 use super::record::{Account, Challenge, ChallengeKind, Order, SealedKey, account_id};
 use super::step::{Cause, OrderStatus, Rejection, Scope, Step, StepError, StepResult, Task};
 use super::transport::Transport;
 use crate::base::secrets::passwords;
 use crate::base::task;
-use crate::features::hooks::command;
+use crate::features::dns::update::Edit;
+use crate::shared::context::NodeContext;
 
 pub(super) use problem::printable;
 
-/// How long the DNS command may take for one record, including its wait for the name servers.
-const DNS_TIMEOUT: Duration = Duration::from_secs(600);
-
 #[derive(Clone)]
 pub(super) struct Client {
-    pub(super) log: Handle,
+    pub(super) node: Arc<NodeContext>,
     pub(super) kept: Arc<KeptCertificates>,
 }
 
@@ -83,8 +80,8 @@ impl Session<'_> {
             Step::Register => self.register().await.map(StepResult::Registered),
             Step::PlaceOrder { key_type, replaces } => self.place_order(*key_type, replaces.as_deref()).await,
             Step::ReadOrder(order) => self.read_order(order).await,
-            Step::AddDnsRecords(order) => self.edit_dns("add", &order.dns_challenges()).await,
-            Step::RemoveDnsRecords(challenges) => self.edit_dns("remove", challenges).await,
+            Step::AddDnsRecords(order) => Ok(self.edit_dns(Edit::Add, &order.dns_challenges()).await?),
+            Step::RemoveDnsRecords(challenges) => Ok(self.edit_dns(Edit::Remove, challenges).await?),
             Step::Validate(order) => self.validate(order).await,
             Step::Finalize(order) => {
                 let request = x509::signing_request(&self.key(order)?, &self.names()).map_err(refused)?;
@@ -268,27 +265,10 @@ impl Session<'_> {
         Ok(StepResult::Done)
     }
 
-    async fn edit_dns(&self, verb: &str, challenges: &[Challenge]) -> Result<StepResult, AcmeFailure> {
-        let program = &self.task.authority.dns;
-        let Some(path) = program.first() else {
-            return Err(refused("[[acme]] has no `dns` any more").into());
-        };
-        for Challenge { name, key_authorization, .. } in challenges {
-            let record = format!("_acme-challenge.{}", name.trim_start_matches("*."));
-            let arguments =
-                [verb.to_owned(), record.clone(), base64url(&sha256(key_authorization.as_bytes()))];
-            let command: Vec<String> = program.iter().cloned().chain(arguments).collect();
-            if let Some(error) = command::run(&command, Vec::new(), b"", DNS_TIMEOUT).await.detailed_error() {
-                let scope = Scope::Names(vec![name.clone()]);
-                return Err(StepError { scope, ..refused(format!("{path} {verb} {record}: {error}")) }.into());
-            }
-        }
-        Ok(StepResult::Done)
-    }
-
     async fn account(&self) -> Result<instant_acme::Account, AcmeFailure> {
         let account = self.task.account.as_ref().ok_or_else(|| refused("there is no account"))?;
-        let credentials = open(&self.client.log, &account_id(&self.task.authority), &account.credentials)?;
+        let credentials =
+            open(&self.client.node.log, &account_id(&self.task.authority), &account.credentials)?;
         let builder = instant_acme::Account::builder_with_http(Box::new(self.transport.clone()));
         Ok(builder.from_credentials(serde_json::from_slice(&credentials).map_err(refused)?).await?)
     }
@@ -298,11 +278,11 @@ impl Session<'_> {
     }
 
     fn key(&self, order: &Order) -> Result<Vec<u8>, StepError> {
-        open(&self.client.log, &self.task.id, &order.key)
+        open(&self.client.node.log, &self.task.id, &order.key)
     }
 
     fn seal(&self, id: &str, secret: &[u8]) -> Result<SealedKey, StepError> {
-        self.client.log.seal_acme(id, secret).map(|sealed| encode_block(&sealed)).map_err(refused)
+        self.client.node.log.seal_acme(id, secret).map(|sealed| encode_block(&sealed)).map_err(refused)
     }
 
     async fn classify(&self, error: &Error) -> StepError {
@@ -384,15 +364,15 @@ pub(super) fn open(log: &Handle, id: &str, sealed: &SealedKey) -> Result<Vec<u8>
 }
 
 /// Reads the key of an external account. Blocks on its file.
-pub(super) fn external_key(
-    eab: &ExternalAccount,
-    kept: &KeptCertificates,
-) -> Result<ExternalAccountKey, String> {
+fn external_key(eab: &ExternalAccount, kept: &KeptCertificates) -> Result<ExternalAccountKey, String> {
+    Ok(ExternalAccountKey::new(eab.id.clone(), &mac_key(&eab.key, kept)?))
+}
+
+/// Reads the key of an external account or of a name server. Blocks on its file.
+pub(super) fn mac_key(source: &SecretSource, kept: &KeptCertificates) -> Result<Vec<u8>, String> {
     let stored = kept.watch().borrow().clone();
-    let secret = passwords::read(&eab.key, &stored)?;
-    let key =
-        decode_mac_key(secret.as_bytes()).ok_or_else(|| format!("{} is not a key in base64url", eab.key))?;
-    Ok(ExternalAccountKey::new(eab.id.clone(), &key))
+    let secret = passwords::read(source, &stored)?;
+    decode_mac_key(secret.as_bytes()).ok_or_else(|| format!("{source} is not a key in base64 or base64url"))
 }
 
 /// Some CAs pad the key, or give it in the standard alphabet.

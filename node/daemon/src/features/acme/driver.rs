@@ -43,7 +43,7 @@ impl Driver {
     pub(crate) fn new(node: Arc<NodeContext>, kept: Arc<KeptCertificates>) -> (Self, Acme) {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
         let mut driver = Self {
-            client: Client { log: node.log.clone(), kept: Arc::clone(&kept) },
+            client: Client { node: Arc::clone(&node), kept: Arc::clone(&kept) },
             publisher: Publisher::new(Arc::clone(&node), kept),
             renewer: Renewer::default(),
             records: node.log.acme_records(),

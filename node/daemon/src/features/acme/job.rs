@@ -95,9 +95,7 @@ impl Job {
         if !renewal.order.as_ref().is_none_or(|order| is_ours(order) && is_harmless(order)) {
             renewal.close_order();
         }
-        renewal
-            .stale_dns
-            .retain(|directory, _| demand.authority(directory).is_some_and(|it| !it.dns.is_empty()));
+        renewal.stale_dns.retain(|directory, _| demand.authority(directory).is_some_and(Authority::has_dns));
         if renewal.order.is_some() {
             return;
         }
@@ -205,7 +203,13 @@ impl Job {
             (Step::QueryWindow(id), result) => self.on_window(renewal, id, result.ok(), context.now),
             (Step::RemoveDnsRecords(_), result) => {
                 renewal.stale_dns.remove(&task.authority.directory);
-                return result.err().map(|error| Effect::DnsRecordsLeft(error.reason));
+                // The record of a name in a foreign zone can be neither added nor removed.
+                let is_unpublished =
+                    |name| renewal.failures.tried.iter().any(|it| it.unpublished.contains(name));
+                let error = result.err()?;
+                let is_expected =
+                    matches!(&error.scope, Scope::Names(names) if names.iter().all(is_unpublished));
+                return (!is_expected).then_some(Effect::DnsRecordsLeft(error.reason));
             }
             (_, Err(error)) => return self.on_error(renewal, task, error, context),
             (_, Ok(StepResult::Registered(account))) => return Some(Effect::Account(account)),
@@ -256,14 +260,20 @@ impl Job {
             // Another node was faster. An order that is never finalized expires at the authority.
             return None;
         }
-        let kinds = schedule::challenges(renewal, context.demand, &task.authority);
         let select = |offered: Vec<Challenge>| {
-            kinds.iter().find_map(|kind| offered.iter().find(|it| it.kind == *kind)).cloned()
+            let name = &offered.first().ok_or("a challenge that Cygnet knows")?.name;
+            let kinds = schedule::challenges(renewal, context.demand, &task.authority, name);
+            let selected = kinds.iter().find_map(|kind| offered.iter().find(|it| it.kind == *kind));
+            selected
+                .cloned()
+                .ok_or_else(|| kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>().join(" or "))
         };
-        let Some(challenges) = offers.into_iter().map(select).collect() else {
-            let kinds: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
-            let reason = format!("the authority does not offer {}", kinds.join(" or "));
-            return self.fail(renewal, task, None, general(reason), context);
+        let challenges = match offers.into_iter().map(select).collect() {
+            Ok(challenges) => challenges,
+            Err(wanted) => {
+                let reason = format!("the authority does not offer {wanted}");
+                return self.fail(renewal, task, Tried::default(), general(reason), context);
+            }
         };
         renewal.order = Some(Order {
             directory: task.authority.directory.clone(),
@@ -314,11 +324,17 @@ impl Job {
             }
         };
         let order = renewal.order.as_ref()?;
-        let (served, kind) = (order.served_challenge(), order.challenges.first().map(|it| it.kind.name()));
-        let reason =
-            format!("{}{}", kind.map(|kind| format!("{kind}: ")).unwrap_or_default(), rejection.reason);
+        let tried = failed_challenges(order, &rejection.scope);
+        let kind = tried.challenge.or(order.challenges.first().map(|challenge| challenge.kind));
+        let prefix = kind.map(|kind| format!("{}: ", kind.name())).unwrap_or_default();
         renewal.close_order();
-        self.fail(renewal, task, served, Rejection { reason, ..rejection }, context)
+        self.fail(
+            renewal,
+            task,
+            tried,
+            Rejection { reason: prefix + &rejection.reason, ..rejection },
+            context,
+        )
     }
 
     fn on_error(
@@ -355,7 +371,13 @@ impl Job {
         if task.step.order().is_some() {
             renewal.close_order();
         }
-        self.fail(renewal, task, None, Rejection { reason, scope }, context)
+        let tried = match (&task.step, &scope) {
+            (Step::AddDnsRecords(_), Scope::Names(names)) => {
+                Tried { challenge: Some(ChallengeKind::Dns), unpublished: names.clone(), ..Tried::default() }
+            }
+            _ => Tried::default(),
+        };
+        self.fail(renewal, task, tried, Rejection { reason, scope }, context)
     }
 
     /// Fails without closing the order, for which the authority may have issued a certificate.
@@ -372,24 +394,31 @@ impl Job {
                 renewal.close_order();
             }
         }
-        self.fail(renewal, task, None, general(reason), context)
+        self.fail(renewal, task, Tried::default(), general(reason), context)
     }
 
+    /// `tried` has only the challenges that have failed.
     fn fail(
         &mut self,
         renewal: &mut Renewal,
         task: &Task,
-        challenge: Option<ChallengeKind>,
+        mut tried: Tried,
         Rejection { reason, scope }: Rejection,
         context: Context<'_>,
     ) -> Option<Effect> {
         self.progress = Progress::default();
         let reason = format!("{}: {reason}", task.authority.host());
         let (directory, is_refusal) = (task.authority.directory.clone(), matches!(scope, Scope::Names(_)));
-        if let Scope::Names(names) = scope {
-            renewal.failures.note_refusal(Refusal { directory: directory.clone(), challenge, names });
+        if let Scope::Names(mut names) = scope {
+            // A wildcard has no other challenge. The names beside it do, in an order without it.
+            if tried.challenge.is_some() && names.iter().any(|name| schedule::is_wildcard(name)) {
+                names.retain(|name| schedule::is_wildcard(name));
+                tried.challenge = None;
+            }
+            let refusal = Refusal { directory: directory.clone(), challenge: tried.challenge, names };
+            renewal.failures.note_refusal(refusal);
         }
-        let failure = Tried { directory, challenge, reason: reason.clone(), is_refusal };
+        let failure = Tried { directory, reason: reason.clone(), is_refusal, ..tried };
         schedule::note_failure(renewal, context.demand, failure, context.unix);
         Some(Effect::Failed(reason))
     }
@@ -399,13 +428,31 @@ fn general(reason: String) -> Rejection {
     Rejection { reason, scope: Scope::General }
 }
 
+/// The challenges that have made an order invalid.
+fn failed_challenges(order: &Order, scope: &Scope) -> Tried {
+    let names = if let Scope::Names(names) = scope { names.as_slice() } else { &[] };
+    let failed = order.challenges.iter().filter(|challenge| names.contains(&challenge.name));
+    let (by_dns, served): (Vec<&Challenge>, Vec<_>) = failed.partition(|it| it.kind == ChallengeKind::Dns);
+    Tried {
+        challenge: served.first().or(by_dns.first()).map(|it| it.kind).or(order.served_challenge()),
+        dns_names: by_dns.into_iter().map(|challenge| challenge.name.clone()).collect(),
+        ..Tried::default()
+    }
+}
+
 fn on_downloaded(renewal: &mut Renewal, chain: Chain, unix: i64) -> Option<Effect> {
     let order = renewal.order.clone()?;
     let not_after = chain.not_after;
-    let worked_before =
-        renewal.certificates.values().max_by_key(|it| it.obtained).and_then(|it| it.challenge);
+    let former = renewal.newest();
+    // The authority has no challenge for a name that it has validated recently.
+    let is_by_dns = |name: &&String| match order.challenges.iter().find(|challenge| challenge.name == **name)
+    {
+        Some(challenge) => challenge.kind == ChallengeKind::Dns,
+        None => former.is_some_and(|former| former.dns_names.contains(name)),
+    };
     let issued = Issued {
-        challenge: order.served_challenge().or(worked_before),
+        challenge: order.served_challenge().or(former.and_then(|former| former.challenge)),
+        dns_names: renewal.names.iter().filter(is_by_dns).cloned().collect(),
         directory: order.directory,
         chain,
         key: order.key,

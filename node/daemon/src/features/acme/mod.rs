@@ -1,7 +1,7 @@
 //! Certificates that the cluster orders and renews by itself (ACME, RFC 8555; docs/web/acme.md).
 //!
 //! ```text
-//!  configuration --> wanted --+                      +--> client --> authority, DNS command
+//!  configuration --> wanted --+                      +--> client --> authority, DNS
 //!  view, roles   --> duty ----+--> core, job --> driver
 //!  replicated log <-> ledger -+    (schedule)        +--> publish --> certificates and challenges of the workers
 //! ```

@@ -9,7 +9,7 @@ use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_traffic::tls::{ClientContext, KeptCertificates};
 use hyper::body::Bytes;
 
-use super::client::{external_key, printable};
+use super::client::{mac_key, printable};
 use super::transport::Transport;
 use super::wanted::responders;
 use crate::features::hooks::command::why_not_executable;
@@ -51,8 +51,10 @@ pub(crate) fn problems(
                 .and_then(|it| why_not_executable(it))
                 .map(|what| problem("dns", what, remedy)),
         );
-        let error = authority.eab.as_ref().and_then(|eab| external_key(eab, kept).err());
+        let error = authority.eab.as_ref().and_then(|eab| mac_key(&eab.key, kept).err());
         problems.extend(error.map(|what| problem("eab", what, "")));
+        let error = authority.rfc2136.as_ref().and_then(|updates| mac_key(&updates.key, kept).err());
+        problems.extend(error.map(|what| problem("rfc2136", what, "")));
     }
     problems
 }
@@ -121,7 +123,7 @@ fn crowded_domain(certificates: &BTreeMap<Vec<String>, Vec<&str>>) -> Option<Pro
         users.len()
     );
     let remedy = format!(
-        "if that domain is yours, write certificate = \"acme:*.{parent}\" in these sites, and add `dns` to [[acme]]"
+        "if that domain is yours, write certificate = \"acme:*.{parent}\" in these sites, and add `rfc2136` or `dns` to [[acme]]"
     );
     Some(Problem::new(CLUSTER_FILE, key_of(users[0]), what, remedy))
 }
@@ -129,7 +131,7 @@ fn crowded_domain(certificates: &BTreeMap<Vec<String>, Vec<&str>>) -> Option<Pro
 /// A warning if no challenge can succeed, unless a firewall in front translates the ports.
 fn unreachable_ports(cluster: &ClusterConfig) -> Option<Problem> {
     let key = first_key(cluster.acme_certificates())?;
-    let has_dns = cluster.acme.iter().any(|authority| !authority.dns.is_empty());
+    let has_dns = cluster.acme.iter().any(Authority::has_dns);
     (!has_dns && responders(cluster) == (false, false)).then(|| {
         let what = "an authority validates names on port 443 or 80, and no service responds there";
         let remedy = "add a service with [service.http] on port 80, or `dns` to [[acme]]";

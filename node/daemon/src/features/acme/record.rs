@@ -52,6 +52,9 @@ pub struct Issued {
     pub obtained: i64,
     /// The challenge that has worked last, which the next renewal tries first.
     pub challenge: Option<ChallengeKind>,
+    /// The names for which dns-01 has worked instead.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dns_names: Vec<String>,
     /// The time of renewal within the window that the authority suggests (ARI).
     pub suggested: Option<i64>,
     /// Whether an operator has requested its renewal.
@@ -161,7 +164,7 @@ impl Failures {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tried {
     pub directory: String,
     /// `None` if no other challenge would help at this authority.
@@ -170,6 +173,12 @@ pub struct Tried {
     /// Whether the authority has refused a name, which counts towards its limits.
     #[serde(default)]
     pub is_refusal: bool,
+    /// The names that the authority could not validate by dns-01. The other challenges fail for all names at once.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dns_names: Vec<String>,
+    /// The names whose DNS records could not be added, which has cost no validation.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unpublished: Vec<String>,
 }
 
 /// A short digest in hexadecimal, the same on all nodes.
@@ -231,6 +240,11 @@ impl Record {
 }
 
 impl Renewal {
+    /// The certificate that was obtained last.
+    pub(super) fn newest(&self) -> Option<&Issued> {
+        self.certificates.values().max_by_key(|issued| issued.obtained)
+    }
+
     /// Ends the open order, and notes its DNS records for removal: a node that has died may have added some of them.
     pub(super) fn close_order(&mut self) {
         if let Some(order) = self.order.take() {

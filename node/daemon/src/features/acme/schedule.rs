@@ -1,6 +1,8 @@
 //! When a certificate is renewed, with which authority and challenge, and how long a failure delays the next attempt.
 //! Pure. Times are seconds since 1970.
 
+use std::net::IpAddr;
+
 use cygnet_config::model::{Authority, KeyType};
 
 use super::record::{ChallengeKind, Issued, Renewal, Tried, digest};
@@ -111,34 +113,65 @@ pub(super) fn next_attempt(renewal: &Renewal, demand: &Demand, is_alone: bool, n
 pub(super) fn next_authority<'d>(renewal: &Renewal, demand: &'d Demand, now: i64) -> Option<&'d Authority> {
     demand.authorities_for(&renewal.names).into_iter().find(|authority| {
         blocked_until(renewal, demand, authority, now) <= now
-            && !challenges(renewal, demand, authority).is_empty()
+            && renewal.names.iter().all(|name| !challenges(renewal, demand, authority, name).is_empty())
     })
 }
 
-/// The challenges that the current attempt has left at an authority, the preferred one first.
-pub(super) fn challenges(renewal: &Renewal, demand: &Demand, authority: &Authority) -> Vec<ChallengeKind> {
+/// The challenges that the current attempt has left for a name at an authority, the preferred one first.
+pub(super) fn challenges(
+    renewal: &Renewal,
+    demand: &Demand,
+    authority: &Authority,
+    name: &String,
+) -> Vec<ChallengeKind> {
+    let tried = || renewal.failures.tried.iter().filter(|tried| tried.directory == authority.directory);
+    let has_dns = authority.has_dns() && !tried().any(|tried| tried.unpublished.contains(name));
+    let mut kinds = suitable_challenges(renewal, demand, has_dns, name);
+    let attempts = renewal.failures.attempts;
+    if attempts >= LONG_FAILURE && !kinds.is_empty() {
+        // The key types take turns too.
+        let turn = attempts as usize / key_types(demand).len().max(1) % kinds.len();
+        kinds.rotate_left(turn);
+    } else if kinds.len() == 3 && attempts % 4 >= 2 {
+        kinds.swap(1, 2);
+    }
+    // Three attempts fall into the first hour, in which Let's Encrypt allows five failed validations.
+    let is_short = (attempts == 1 || attempts >= LONG_FAILURE) && !renewal.failures.is_requested;
+    kinds.truncate(if is_short { 1 } else { 2 });
+    for tried in tried() {
+        kinds.retain(|kind| match (tried.challenge, kind) {
+            (None, _) => false,
+            (Some(_), ChallengeKind::Dns) => !tried.dns_names.contains(name),
+            (Some(failed), kind) => failed != *kind,
+        });
+    }
+    kinds
+}
+
+/// The challenges that can validate a name. The one that has worked last comes first, and otherwise dns-01.
+fn suitable_challenges(
+    renewal: &Renewal,
+    demand: &Demand,
+    has_dns: bool,
+    name: &String,
+) -> Vec<ChallengeKind> {
+    if is_wildcard(name) {
+        return Vec::from_iter(has_dns.then_some(ChallengeKind::Dns));
+    }
     let mut kinds = vec![ChallengeKind::TlsAlpn, ChallengeKind::Http];
-    let worked = renewal.certificates.values().max_by_key(|it| it.obtained).and_then(|it| it.challenge);
+    let worked = renewal.newest().and_then(|issued| issued.challenge);
     if worked.map_or(demand.prefers_http, |worked| worked == ChallengeKind::Http) {
         kinds.reverse();
     }
-    let attempts = renewal.failures.attempts;
-    if attempts >= LONG_FAILURE {
-        // The key types take turns too.
-        kinds.rotate_left(attempts as usize / key_types(demand).len().max(1) % 2);
-    }
-    // Three attempts fall into the first hour, in which Let's Encrypt allows five failed validations.
-    if (attempts == 1 || attempts >= LONG_FAILURE) && !renewal.failures.is_requested {
-        kinds.truncate(1);
-    }
-    for tried in renewal.failures.tried.iter().filter(|tried| tried.directory == authority.directory) {
-        kinds.retain(|kind| tried.challenge.is_some_and(|failed| failed != *kind));
-    }
-    // The others remain for addresses, which DNS cannot validate.
-    if !authority.dns.is_empty() && !kinds.is_empty() {
-        kinds.insert(0, ChallengeKind::Dns);
+    if has_dns && name.parse::<IpAddr>().is_err() {
+        let was_served = worked.is_some() && renewal.newest().is_some_and(|it| !it.dns_names.contains(name));
+        kinds.insert(usize::from(was_served), ChallengeKind::Dns);
     }
     kinds
+}
+
+pub(super) fn is_wildcard(name: &str) -> bool {
+    name.starts_with("*.")
 }
 
 /// Records a failure. The attempt ends if nothing is left to try, or if its order stays open.

@@ -19,6 +19,7 @@ mod preflight;
 mod resolver;
 mod schedule;
 pub(crate) mod status;
+pub(crate) mod update;
 mod uses;
 mod validate;
 

@@ -10,6 +10,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::supervise::END_OF_INPUT;
 use crate::base::task;
 
 /// The number of bytes that are kept from the end of a command's output.
@@ -33,9 +34,18 @@ pub(crate) struct Finished {
     pub(super) result: Option<String>,
     /// The end of its output.
     pub(crate) output: String,
+    /// The part of that from its standard error.
+    errors: String,
 }
 
 impl Finished {
+    /// Drops the standard output, and the lines of the errors that `may_show` refuses.
+    pub(super) fn with_only_errors(self, may_show: impl Fn(&str) -> bool) -> Self {
+        let errors = self.errors.lines().filter(|line| may_show(line)).collect::<Vec<_>>().join("\n");
+        let last_line = last_line(&errors).map(str::to_owned);
+        Self { error: self.error, last_line, result: None, output: errors.clone(), errors }
+    }
+
     /// The error with the command's own last line, which may have a secret.
     pub(crate) fn detailed_error(&self) -> Option<String> {
         let error = self.error.as_ref()?;
@@ -52,21 +62,21 @@ pub(crate) fn why_not_executable(program: &str) -> Option<String> {
     })
 }
 
-/// Runs a command with one `line` of input, and kills it after `limit` or when this future is dropped.
+/// Runs a command with `text` and a newline as its input, and kills it after `limit` or when this future is dropped.
 pub(crate) async fn run(
     command: &[String],
     environment: Vec<(&'static str, String)>,
-    line: &[u8],
+    text: &[u8],
     limit: Duration,
 ) -> Finished {
-    run_until(command, environment, line, limit, std::future::pending()).await
+    run_until(command, environment, text, limit, std::future::pending()).await
 }
 
 /// Like [`run`], and also kills the command when `cancelled` is ready.
 pub(super) async fn run_until(
     command: &[String],
     environment: Vec<(&'static str, String)>,
-    line: &[u8],
+    text: &[u8],
     limit: Duration,
     cancelled: impl Future<Output = ()>,
 ) -> Finished {
@@ -78,6 +88,7 @@ pub(super) async fn run_until(
                 last_line: None,
                 result: None,
                 output: String::new(),
+                errors: String::new(),
             };
         }
     };
@@ -89,10 +100,11 @@ pub(super) async fn run_until(
     // The task outlives this call if the command leaves a process running, which a closed pipe would kill.
     let reading =
         task::spawn(async move { tokio::join!(read_tail(out, out_tail), read_tail(err, err_tail)) });
-    let line = [line, b"\n"].concat();
+    debug_assert!(!text.contains(&END_OF_INPUT));
     let work = async {
         if let Some(input) = &mut input {
-            input.write_all(&line).await?;
+            input.write_all(text).await?;
+            input.write_all(&[b'\n', END_OF_INPUT]).await?;
         }
         child.wait().await
     };
@@ -121,6 +133,7 @@ pub(super) async fn run_until(
         result,
         last_line: last_output.map(str::to_owned),
         output: (out + &err).trim_end().to_owned(),
+        errors: err,
     }
 }
 

@@ -386,6 +386,15 @@ impl Core {
         self.followers.ended(run, result, now)
     }
 
+    /// Notes the version of a hook's certificate. Returns whether it is new, so that the driver has to record an event.
+    ///
+    /// This does not count as a change. So the version is saved only together with its queued event.
+    pub(super) fn announce(&mut self, hook: &str, version: String) -> bool {
+        self.queues
+            .get_mut(hook)
+            .is_some_and(|queue| std::mem::replace(&mut queue.announced, version) != queue.announced)
+    }
+
     /// Records the result of an operator's test run on this node.
     pub(super) fn tested(&mut self, hook: &str, passed: bool, now: Time) {
         self.changes += 1;

@@ -40,7 +40,8 @@ pub(crate) async fn run(hooks: Arc<Hooks>, probes: Arc<Probes>, caught_up: watch
     let (node, mut running, mut attempts) = (&hooks.node, hooks.node.running.clone(), Attempts::default());
     let mut stepped: Option<Instant> = None;
     loop {
-        let has_hooks = !running.borrow_and_update().configured.hooks.is_empty();
+        let configured = Arc::clone(&running.borrow_and_update().configured);
+        let has_hooks = !configured.hooks.is_empty();
         let is_caught_up = *caught_up.borrow();
         let is_busy = || {
             hooks.core.lock().as_ref().is_some_and(|core| core.is_busy(&node.log.chronicle(), &node.events))
@@ -50,6 +51,7 @@ pub(crate) async fn run(hooks: Arc<Hooks>, probes: Arc<Probes>, caught_up: watch
             for action in hooks.with_inputs(is_caught_up, Core::step).unwrap_or_default() {
                 attempts.execute(&hooks, action);
             }
+            hooks.announce_certificates(&configured);
             let arrivals = probes.last_arrivals();
             let orders = hooks.with_inputs(is_caught_up, |core, inputs, now| {
                 core.step_assignments(&node.config.name, &arrivals, inputs, now)

@@ -23,11 +23,11 @@ pub(super) struct Message {
     /// The node on which the event happened.
     node: String,
     attempt: u32,
-    unix_ms: u64,
+    pub(super) unix_ms: u64,
     severity: Severity,
-    kind: String,
+    pub(super) kind: String,
     subject: String,
-    what: String,
+    pub(super) what: String,
     why: String,
     /// The virtual address that the event is about, if any.
     #[serde(skip_serializing_if = "Option::is_none")]

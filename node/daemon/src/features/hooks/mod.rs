@@ -17,6 +17,7 @@
 pub(crate) mod command;
 pub mod core;
 mod driver;
+pub(crate) mod export;
 mod lifecycle;
 mod message;
 pub(crate) mod routes;
@@ -125,9 +126,12 @@ impl Hooks {
             (core.iter().flat_map(|core| core.states(now)).collect(), HookState::default());
         let view = |hook: &Hook| {
             let state = states.get(hook.name.as_str()).unwrap_or(&idle);
+            let events = hook.events.iter().map(|occasion| occasion.name().to_owned());
             HookView {
                 name: hook.name.clone(),
-                events: hook.events.iter().map(|occasion| occasion.name().to_owned()).collect(),
+                events: events
+                    .chain(hook.certificate.iter().map(|name| format!("certificate {name}")))
+                    .collect(),
                 runs: describe_target(hook),
                 local: hook.local,
                 waiting: state.waiting,
@@ -220,6 +224,9 @@ async fn attempt(
     message: &Message,
     cancelled: impl Future<Output = ()>,
 ) -> Delivery {
+    if let Some(name) = &hook.certificate {
+        return export::deliver(hooks, hook, (name, message), cancelled).await;
+    }
     match hook.kind() {
         HookKind::Command(command) => {
             let (environment, line) = (message.environment(), message.json());

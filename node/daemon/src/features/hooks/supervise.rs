@@ -21,12 +21,14 @@ pub struct SuperviseArgs {
     command: Vec<OsString>,
 }
 
+/// Ends the command's input. The pipe itself stays open, because its end kills the command.
+pub(super) const END_OF_INPUT: u8 = 0;
 /// The exit status of shells for a command that cannot be run.
 const EXIT_CANNOT_RUN: u8 = 126;
 /// Shells add this to the number of the signal that has ended a command.
 const EXIT_SIGNAL_BASE: i32 = 128;
 
-/// Runs the command with the first line of standard input as its input, until the command exits or standard input is
+/// Runs the command with standard input up to the first NUL as its input, until the command exits or standard input is
 /// closed. Returns the exit status in the shell's encoding.
 ///
 /// # Errors
@@ -34,7 +36,11 @@ const EXIT_SIGNAL_BASE: i32 = 128;
 pub fn supervise(args: &SuperviseArgs) -> io::Result<u8> {
     let mut input = BufReader::new(io::stdin());
     let mut event = Vec::new();
-    input.read_until(b'\n', &mut event)?;
+    input.read_until(END_OF_INPUT, &mut event)?;
+    // Without it, the node has died, and the input may be half of a key.
+    if event.pop() != Some(END_OF_INPUT) {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
     // The node is protected from the OOM killer, and may open many files. Its hooks must not inherit that.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
     let _ = limits::lower_open_files();

@@ -83,6 +83,7 @@ fn problems(node: &NodeConfig, cluster: &ClusterConfig, kept: &Arc<KeptCertifica
         ..ClusterConfig::default()
     };
     let mut problems = hooks::missing(&dormant);
+    problems.extend(hooks::export::forbidden(node, &dormant));
     problems.extend(passwords::missing(&dormant, kept));
     problems.extend(check_files(&dormant, None, kept));
     problems.extend(acme::preflight::problems(node, &dormant, &ClusterConfig::default(), kept));

@@ -15,7 +15,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cygnet_config::model::{
-    Certificate, Check, ClusterConfig, Endpoint, HttpFile, LogTo, NodeConfig, SecretSource, Service,
+    Certificate, Check, ClusterConfig, Endpoint, HttpFile, LogTo, NodeConfig, Rfc2136, SecretSource, Service,
     SharedFile, TlsConnect, TlsListen,
 };
 use cygnet_config::{CLUSTER_FILE, Problem, all_servers, host_names};
@@ -100,6 +100,10 @@ enum Privilege<'c> {
     /// The command for dns-01, which gets further arguments.
     DnsCommand(&'c [String]),
     CheckCommand(&'c [String]),
+    /// The certificate whose key a command gets.
+    Export(&'c str, &'c [String]),
+    /// A TSIG key, and the server that gets its signatures.
+    DnsUpdate(&'c Rfc2136),
     /// The secret of a hook or of an external ACME account, and where it is sent.
     Secret(&'c SecretSource, Option<&'c str>, Option<&'c TlsConnect>),
     /// The password of a check, and where it is sent.
@@ -142,6 +146,8 @@ pub(crate) fn check_remote_change(
         Privilege::HookCommand(_) | Privilege::DnsCommand(_) | Privilege::CheckCommand(_) => {
             format!("the command of {of}")
         }
+        Privilege::Export(name, _) => format!("the export of the key for {name} by {of}"),
+        Privilege::DnsUpdate(_) => format!("the name server of {of}"),
         Privilege::Secret(..) => format!("the recipient of the secret of {of}"),
         Privilege::Password(_, to) if !to.sentinels.is_empty() => {
             format!("{} or a Sentinel as a recipient of the password of {of}", to.address)
@@ -261,9 +267,10 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
             .secret
             .as_ref()
             .map(|secret| Privilege::Secret(secret, hook.url.as_deref(), hook.tls.as_ref()));
+        let export = hook.certificate.as_ref().map(|name| Privilege::Export(name, &hook.command));
         add(
             format!("hook {}", hook.name),
-            command.into_iter().chain(verify).chain(secret).collect(),
+            command.into_iter().chain(verify).chain(secret).chain(export).collect(),
             tls_files(&hook.tls).collect(),
         );
     }
@@ -271,7 +278,8 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
         let command = (!authority.dns.is_empty()).then_some(Privilege::DnsCommand(&authority.dns));
         let (to, tls) = (Some(authority.directory.as_str()), authority.tls.as_ref());
         let secret = authority.eab.as_ref().map(|eab| Privilege::Secret(&eab.key, to, tls));
-        let privileges = command.into_iter().chain(secret).collect();
+        let updates = authority.rfc2136.as_ref().map(Privilege::DnsUpdate);
+        let privileges = command.into_iter().chain(secret).chain(updates).collect();
         add(format!("acme {}", authority.host()), privileges, tls_files(tls).collect());
     }
     for vip in &cluster.vips {
@@ -591,6 +599,24 @@ mod tests {
         ] {
             assert_eq!(check_remote_change(&node, &old, &site(keys)).is_ok(), is_open, "{keys}");
             assert!(check_remote_change(&node, &site(keys), &site(keys)).is_ok());
+        }
+    }
+
+    #[test]
+    fn remote_operators_can_neither_export_a_key_nor_use_a_stored_one_for_updates() {
+        let directory = tempfile::tempdir().unwrap();
+        let node = node(directory.path());
+        let hook = |keys: &str| format!("[[hook]]\nname = 'h'\ncommand = ['/bin/mail']\n{keys}");
+        let updates = |to: &str| {
+            format!("[[acme]]\nrfc2136 = {{ server = '{to}', key_name = 'a', key = 'cluster:k' }}")
+        };
+        for (old, new) in [
+            (hook("events = ['alert']"), hook("certificate = 'a.test'")),
+            (updates("10.0.0.53"), updates("10.0.0.54")),
+        ] {
+            let [old, new] = [old, new].map(|more| cluster(directory.path(), SERVER, &more));
+            assert!(check_remote_change(&node, &old, &new).is_err());
+            assert!(check_remote_change(&node, &new, &new).is_ok());
         }
     }
 

@@ -137,6 +137,7 @@ pub(crate) fn file_problems(
     problems.extend(shared_trust);
     problems.extend(passwords::missing(&new, kept));
     problems.extend(hooks::missing(&new));
+    problems.extend(hooks::export::forbidden(node, &new));
     problems.extend(health::local::missing_programs(&new));
     problems.extend(new.page.iter().flat_map(|it| certificates::page::problems(it, kept)));
     problems.extend(log::check_files(&new, running));

@@ -18,7 +18,7 @@ const DATAGRAM_MAX: usize = 4096;
 
 /// A name server, and the address from which it is queried.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct NameServer {
+pub(in crate::features::dns) struct NameServer {
     pub(super) address: SocketAddr,
     /// `None`: the kernel chooses.
     pub(super) source: Option<IpAddr>,
@@ -66,6 +66,12 @@ impl NameServer {
     }
 
     async fn exchange_tcp(self, request: &Message) -> io::Result<Message> {
+        let response = self.send_over_tcp(request).await?;
+        parse_response(request, &response).ok_or_else(|| io::Error::other("malformed response"))
+    }
+
+    /// Returns the bytes of the response.
+    pub(in crate::features::dns) async fn send_over_tcp(self, request: &Message) -> io::Result<Vec<u8>> {
         let socket = if self.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         socket.bind(self.bind_address())?;
         let mut stream = socket.connect(self.address).await?;
@@ -74,7 +80,7 @@ impl NameServer {
         stream.write_all(&[&length.to_be_bytes()[..], &bytes].concat()).await?;
         let mut buffer = vec![0; stream.read_u16().await?.into()];
         stream.read_exact(&mut buffer).await?;
-        parse_response(request, &buffer).ok_or_else(|| io::Error::other("malformed response"))
+        Ok(buffer)
     }
 
     fn bind_address(self) -> SocketAddr {

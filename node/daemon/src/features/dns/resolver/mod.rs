@@ -164,7 +164,12 @@ impl Resolver {
         families.min_by_key(|found| !self.has_route(found))
     }
 
-    fn name_server(&self, address: SocketAddr) -> NameServer {
+    /// The response of one name server, whatever its code.
+    pub(super) async fn ask(&self, address: SocketAddr, query: &Query) -> io::Result<Message> {
+        self.name_server(address).exchange(query, &self.conf).await
+    }
+
+    pub(super) fn name_server(&self, address: SocketAddr) -> NameServer {
         // A link-local source needs its interface, which the kernel takes from the server's address.
         let is_scoped = matches!(address, SocketAddr::V6(address) if address.scope_id() != 0);
         NameServer { address, source: if is_scoped { None } else { (self.source)(address.ip()) } }

@@ -1,13 +1,14 @@
 //! Finds duplicate events: each node reports a server that goes down, but a hook should notify people once.
 
+use cygnet_config::model::CERTIFICATE_EVENT;
 use cygnet_ha::state::{Chronicle, Remembered};
 
 /// The time within which two nodes notice the same change, in ms: the longest usual series of checks, plus some clock
 /// skew.
 const DUPLICATE_WINDOW_MS: u64 = 60_000;
 
-/// The kinds of events that every node records for the same server.
-const PER_NODE_KINDS: [&str; 2] = ["server-down", "server-up"];
+/// The kinds of events that every node records for the same server or certificate.
+const PER_NODE_KINDS: [&str; 3] = ["server-down", "server-up", CERTIFICATE_EVENT];
 
 /// Whether another node has recorded the same event before, at least as often as this one. All nodes get the same
 /// result.

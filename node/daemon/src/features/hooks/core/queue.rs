@@ -82,6 +82,8 @@ pub(super) struct StoredQueue {
     /// See [`Roles::stale`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     stale_roles: BTreeSet<String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    announced: String,
 }
 
 /// The pending events of one hook.
@@ -110,6 +112,8 @@ pub(super) struct Queue {
     passed: u64,
     /// [`Progress::passed`] of each other node.
     passed_elsewhere: BTreeMap<u64, u64>,
+    /// The last version of the hook's certificate for which this node has recorded an event.
+    pub(super) announced: String,
     lost: u64,
     lost_reported: Option<Time>,
 }
@@ -132,16 +136,18 @@ impl Queue {
             peer_runs: false,
             passed: 0,
             passed_elsewhere: BTreeMap::new(),
+            announced: String::new(),
             lost: 0,
             lost_reported: None,
         }
     }
 
-    /// Continues the queue of the old process. A local hook does so only after an upgrade: after a restart, the roles
-    /// in its events are no longer those of the node.
+    /// Continues the queue of the old process. A local hook for events does so only after an upgrade: after a restart,
+    /// the roles in its events are no longer those of the node.
     pub(super) fn restored(hook: &Hook, stored: StoredQueue, is_upgrade: bool, now: Time) -> Self {
         let mut queue = Self::new(hook, stored.from, 0);
-        if is_upgrade || !hook.local {
+        queue.announced = stored.announced;
+        if is_upgrade || !hook.local || hook.certificate.is_some() {
             let wanted = stored.waiting.into_iter().filter(|waiting| hook.wants(&waiting.event));
             queue.waiting =
                 wanted.map(|waiting| Waiting { since: now, committed_at: now, ..waiting }).collect();
@@ -164,6 +170,7 @@ impl Queue {
             waiting: self.waiting.clone().into(),
             roles: self.roles.last.clone(),
             stale_roles: self.roles.stale.clone(),
+            announced: self.announced.clone(),
         }
     }
 
@@ -435,7 +442,7 @@ impl Queue {
 
     /// Whether the first event needs no run from this queue: a newer one supersedes it, or the hook follows the holder.
     pub(super) fn is_outdated(&self) -> bool {
-        let first = self.waiting.front().filter(|_| self.hook.latest_only);
+        let first = self.waiting.front().filter(|_| self.hook.latest_only || self.hook.certificate.is_some());
         first.is_some_and(|first| {
             role_of(&first.event) == Some(Role::Active) && self.hook.follows_holder(&first.event.subject)
                 || self.waiting.iter().skip(1).any(|later| later.event.subject == first.event.subject)
