@@ -1,7 +1,5 @@
 //! The keys of `[[acme]]`, and the value `"acme"` of `certificate`.
 
-use std::net::IpAddr;
-
 use toml::de::DeValue;
 use toml::{Spanned, Value};
 
@@ -15,6 +13,7 @@ use crate::model::{
     ACME_CERTIFICATE, Authority, Certificate, ExternalAccount, KeyType, Rfc2136, SecretSource, TsigAlgorithm,
 };
 use crate::text::problem::{Fault, shortened, wrong_type};
+use crate::values::host_values::certificate_name_text;
 use crate::values::{host_text, quoted, sorted, text_of};
 
 /// Longest email address, profile name or key identifier, in bytes.
@@ -119,17 +118,8 @@ pub(crate) fn acme_certificate(text: &str) -> Option<Result<Certificate, Fault>>
     word.eq_ignore_ascii_case(ACME_CERTIFICATE).then(names)
 }
 
-fn name(given: &str) -> Result<String, Fault> {
-    match given.parse::<IpAddr>() {
-        Ok(address) => Ok(address.to_string()),
-        Err(_) => {
-            host_text(given.strip_prefix("*.").unwrap_or(given), given).map(|()| given.to_ascii_lowercase())
-        }
-    }
-}
-
 fn names(list: &str) -> Result<Vec<String>, Fault> {
-    let names = sorted(list.split(',').map(str::trim).map(name).collect::<Result<_, _>>()?);
+    let names = sorted(list.split(',').map(str::trim).map(certificate_name_text).collect::<Result<_, _>>()?);
     if names.len() > ACME_NAMES_MAX {
         let what = format!("{} names, and {ACME_NAMES_MAX} is the limit", names.len());
         return Err(Fault::new(what, "use a wildcard such as \"*.example.org\", or several services"));
@@ -210,9 +200,4 @@ fn key_source(value: &DeValue<'_>) -> Result<SecretSource, Fault> {
         let what = "`key` is neither an absolute path nor the name of a secret that the cluster stores";
         Fault::new(what, "write the path of its file or \"cluster:NAME\", never the key itself")
     })
-}
-
-/// Parses one name of a certificate.
-pub(super) fn certificate_name(value: &DeValue<'_>) -> Result<String, Fault> {
-    name(&text_of(value, TEXT_BYTES_MAX, "\"mail.example.org\"")?)
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use toml::Value;
 use toml::de::DeValue;
 
-use super::acme::certificate_name;
 use super::tls::password;
 use super::{InDiff, Key, Mask, Shape, Words, keys, put, table};
 use crate::limits::{
@@ -13,6 +12,7 @@ use crate::limits::{
 };
 use crate::model::{Hook, Trigger};
 use crate::text::problem::{Fault, shortened, wrong_type};
+use crate::values::host_values::certificate_name;
 use crate::values::{boolean, choice, duration, name, path, text_of};
 
 pub(crate) const HOOK: &[Key<Hook>] = keys! {

@@ -11,7 +11,6 @@ use ipnet::IpNet;
 use toml::Spanned;
 use toml::de::DeValue;
 
-use super::acme::certificate_name;
 use super::show::Show;
 use super::{Key, Shape, keys, put};
 use crate::limits::{
@@ -19,6 +18,7 @@ use crate::limits::{
 };
 use crate::model::{ApiRoles, Member, NodeConfig, NodeVip, Remote, Source};
 use crate::text::problem::{Fault, wrong_type};
+use crate::values::host_values::certificate_name;
 use crate::values::http_values::list;
 use crate::values::{
     self, PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX, integer, interface, listen_inet, name, path,

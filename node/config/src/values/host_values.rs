@@ -73,3 +73,17 @@ pub(crate) fn default_name_in(table: &DeTable<'_>) -> Option<String> {
     let first = names.as_array().and_then(|all| all.first()).map_or(names, |first| first.get_ref());
     host(first.as_str()?).ok().map(|host| default_name(&host))
 }
+
+/// Parses one name of a certificate: a host name, a wildcard or an address.
+pub(crate) fn certificate_name(value: &DeValue<'_>) -> Result<String, Fault> {
+    certificate_name_text(&text_of(value, HOST_BYTES_MAX, "\"mail.example.org\"")?)
+}
+
+pub(crate) fn certificate_name_text(given: &str) -> Result<String, Fault> {
+    match given.parse::<IpAddr>() {
+        Ok(address) => Ok(address.to_string()),
+        Err(_) => {
+            host_text(given.strip_prefix("*.").unwrap_or(given), given).map(|()| given.to_ascii_lowercase())
+        }
+    }
+}

@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::lookup::FileFailure;
+use super::lookup::{FileFailure, READ_TIMEOUT, no_response};
 use super::scan::Scan;
-use super::{READ_TIMEOUT, no_response};
 use crate::http::files::listing::{self, Entry};
 use crate::http::rules::{Request, Viewer};
 use crate::outcome::Outcome;

@@ -9,21 +9,22 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, fstat, openat, statat};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, fstat, openat, statat};
 use rustix::io::Errno;
 
-use super::scan::Scan;
 use crate::http::files::{Candidate, Directory, Representation, Role, Script, Usage, Wanted, media_types};
 use crate::proxy::disk::{DirectoryId, OpenDirectory};
 
+/// How long a response that has begun waits for the disk.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// A file of up to this size is read and closed at once.
 const SMALL_MAX: u64 = 32 * 1024;
 
 /// Without `NONBLOCK`, opening a named pipe would wait for a writer.
-pub(super) const READ: OFlags =
-    OFlags::NONBLOCK.union(OFlags::NOCTTY).union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
+const READ: OFlags = OFlags::NONBLOCK.union(OFlags::NOCTTY).union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
 
 /// Only the servers need the permission to read a script. This opens a link itself, instead of failing.
 pub(super) const LOCATE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
@@ -31,7 +32,7 @@ pub(super) const LOCATE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC).union(OFla
 pub(super) enum Entry {
     File(Found),
     /// A directory that is to be listed.
-    Directory(Box<Scan>),
+    Directory(Box<FoundDirectory>),
     /// The value for the request's history.
     Script(Box<(Arc<Directory>, Script)>),
     /// The request names a directory without its final slash, and its index is a script.
@@ -49,6 +50,29 @@ pub(super) struct Found {
     pub(super) copy_names: Vec<PathBuf>,
 }
 
+pub(super) struct FoundDirectory {
+    pub(super) directory: Dir,
+    pub(super) place: Place,
+}
+
+/// Where a directory is.
+pub(super) struct Place {
+    pub(super) root: PathBuf,
+    pub(super) wanted: Wanted,
+    pub(super) state_dir: Option<DirectoryId>,
+    pub(super) path: PathBuf,
+    /// See [`Opened::resolved`].
+    pub(super) resolved: Option<PathBuf>,
+    pub(super) other_names: Vec<PathBuf>,
+}
+
+impl Place {
+    /// The directory's [other names](Root::other_names), and then its path below the root.
+    pub(super) fn names(&self) -> Vec<PathBuf> {
+        self.other_names.iter().chain([&self.path]).cloned().collect()
+    }
+}
+
 pub(super) enum Content {
     Small(Bytes),
     Large(File),
@@ -57,6 +81,10 @@ pub(super) enum Content {
 pub(super) enum FileFailure {
     Root(io::Error),
     File(io::Error),
+}
+
+pub(super) fn no_response() -> FileFailure {
+    FileFailure::Root(io::Error::other("the disk does not respond"))
 }
 
 pub(super) fn find(
@@ -78,10 +106,10 @@ pub(super) struct Opened {
 }
 
 pub(super) struct Root<'a> {
-    pub(super) path: &'a Path,
+    path: &'a Path,
     directory: &'a OpenDirectory,
     link_targets: &'a [PathBuf],
-    pub(super) state_dir: Option<DirectoryId>,
+    state_dir: Option<DirectoryId>,
 }
 
 impl<'a> Root<'a> {
@@ -104,7 +132,7 @@ impl<'a> Root<'a> {
         for candidate in &wanted.candidates {
             let entry = match candidate.usage {
                 Usage::Send if candidate.role == Role::Listing => {
-                    Scan::open(self, &candidate.path, wanted)?.map(Entry::Directory)
+                    self.open_directory(&candidate.path, wanted)?.map(Entry::Directory)
                 }
                 Usage::Send => self.load(candidate, wanted)?.map(Entry::File),
                 Usage::Run(_) => self.locate(candidate, wanted)?,
@@ -114,6 +142,25 @@ impl<'a> Root<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// `None` unless the path leads to a directory.
+    fn open_directory(&self, path: &Path, wanted: &Wanted) -> io::Result<Option<Box<FoundDirectory>>> {
+        let Some(Opened { file, resolved, .. }) = self.open_any(path, READ | OFlags::DIRECTORY)? else {
+            return Ok(None);
+        };
+        if self.state_dir == Some(DirectoryId::of(&fstat(&file)?)) {
+            return Ok(None);
+        }
+        let place = Place {
+            root: self.path.to_owned(),
+            wanted: wanted.clone(),
+            state_dir: self.state_dir,
+            path: path.to_owned(),
+            other_names: self.other_names(path, resolved.clone(), wanted)?,
+            resolved,
+        };
+        Ok(Some(Box::new(FoundDirectory { directory: Dir::new(file)?, place })))
     }
 
     /// Verifies that a script is a regular file.

@@ -7,12 +7,11 @@ mod scan;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 
 use self::listing::Listing;
-use self::lookup::{Content, Entry, FileFailure, Found};
+use self::lookup::{Content, Entry, FileFailure, Found, FoundDirectory, READ_TIMEOUT, no_response};
 use self::scan::Scan;
 use super::client::ClientFacts;
 use super::own_response::OwnResponse;
@@ -28,8 +27,6 @@ use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Token;
 use crate::proxy::worker_local::WorkerLocal;
 
-/// How long a response that has begun waits for the disk.
-const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many names of files the rules check for one request. It takes more only while links keep changing.
 const NAMES_CHECKED_MAX: usize = 8;
 
@@ -88,13 +85,13 @@ impl Serving {
                     }
                     refer_to_rules(found.names, found.copy_names, tx)
                 }
-                Some(Ok(Some(Entry::Directory(scan)))) if !self.permits(scan.names().iter()) => {
-                    let names = scan.names();
-                    local.disk.discard(&self.root, scan);
+                Some(Ok(Some(Entry::Directory(found)))) if !self.permits(found.place.names().iter()) => {
+                    let names = found.place.names();
+                    local.disk.discard(&self.root, found);
                     refer_to_rules(names, Vec::new(), tx)
                 }
-                Some(Ok(Some(Entry::Directory(scan)))) => {
-                    self.list(scan, tx, local).map(|()| self.advance(tx, sink, client, buffers, local))
+                Some(Ok(Some(Entry::Directory(found)))) => {
+                    self.list(found, tx, local).map(|()| self.advance(tx, sink, client, buffers, local))
                 }
                 Some(Ok(Some(Entry::Script(script)))) => {
                     tx.history.script = Some(script);
@@ -152,18 +149,18 @@ impl Serving {
     /// Begins the response with a listing.
     fn list(
         &mut self,
-        scan: Box<Scan>,
+        found: Box<FoundDirectory>,
         tx: &mut Transaction,
         local: &mut WorkerLocal,
     ) -> Result<(), FileFailure> {
         if !tx.request().target().split(|byte| *byte == b'?').next().is_some_and(|path| path.ends_with(b"/"))
         {
-            local.disk.discard(&self.root, scan);
+            local.disk.discard(&self.root, found);
             self.redirect_to_directory(tx, local);
             return Ok(());
         }
-        self.names = scan.names();
-        self.state = State::Listing(Listing::begin(Arc::clone(&self.root), scan, local)?);
+        self.names = found.place.names();
+        self.state = State::Listing(Listing::begin(Arc::clone(&self.root), Scan::new(*found), local)?);
         Ok(())
     }
 
@@ -346,10 +343,6 @@ pub(crate) fn find_file(root: &Path, wanted: &Wanted) -> io::Result<Finding> {
         Ok(Some(Entry::Script(found))) => Ok(Finding::Script(found.1)),
         Err(FileFailure::Root(error) | FileFailure::File(error)) => Err(error),
     }
-}
-
-fn no_response() -> FileFailure {
-    FileFailure::Root(io::Error::other("the disk does not respond"))
 }
 
 #[cfg(test)]

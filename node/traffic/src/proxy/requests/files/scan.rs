@@ -8,13 +8,12 @@ use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, AtFlags, Dir, FileType, OFlags, Stat, accessat, fstat, statat};
+use rustix::fs::{Access, AtFlags, Dir, FileType, Stat, accessat, fstat, statat};
 
-use super::lookup::{FileFailure, LOCATE, Opened, READ, Root};
-use crate::http::files::Wanted;
+use super::lookup::{FileFailure, FoundDirectory, LOCATE, Place, Root};
 use crate::http::files::listing::Entry;
 use crate::http::rules::Listed;
-use crate::proxy::disk::{DirectoryId, OpenDirectory};
+use crate::proxy::disk::OpenDirectory;
 
 /// The names that one step reads.
 const NAMES_IN_STEP: usize = 4096;
@@ -31,17 +30,6 @@ pub(super) struct Scan {
     pub(super) has_all_names: bool,
 }
 
-/// Where the directory is.
-struct Place {
-    root: PathBuf,
-    wanted: Wanted,
-    state_dir: Option<DirectoryId>,
-    path: PathBuf,
-    /// See [`Opened::resolved`].
-    resolved: Option<PathBuf>,
-    other_names: Vec<PathBuf>,
-}
-
 struct Name {
     /// The position in [`Scan::text`].
     start: u32,
@@ -56,35 +44,8 @@ impl Name {
 }
 
 impl Scan {
-    /// `None` unless the path leads to a directory.
-    pub(super) fn open(root: &Root<'_>, path: &Path, wanted: &Wanted) -> io::Result<Option<Box<Self>>> {
-        let Some(Opened { file, resolved, .. }) = root.open_any(path, READ | OFlags::DIRECTORY)? else {
-            return Ok(None);
-        };
-        if root.state_dir == Some(DirectoryId::of(&fstat(&file)?)) {
-            return Ok(None);
-        }
-        let place = Place {
-            root: root.path.to_owned(),
-            wanted: wanted.clone(),
-            state_dir: root.state_dir,
-            path: path.to_owned(),
-            other_names: root.other_names(path, resolved.clone(), wanted)?,
-            resolved,
-        };
-        let directory = Dir::new(file)?;
-        Ok(Some(Box::new(Self {
-            directory,
-            place,
-            text: Vec::new(),
-            pending: Vec::new(),
-            has_all_names: false,
-        })))
-    }
-
-    /// The directory's [other names](Root::other_names), and then its path below the root.
-    pub(super) fn names(&self) -> Vec<PathBuf> {
-        self.place.other_names.iter().chain([&self.place.path]).cloned().collect()
+    pub(super) fn new(FoundDirectory { directory, place }: FoundDirectory) -> Box<Self> {
+        Box::new(Self { directory, place, text: Vec::new(), pending: Vec::new(), has_all_names: false })
     }
 
     pub(super) fn listed(&self) -> Listed<'_> {
