@@ -9,14 +9,17 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use rustix::fs::{AtFlags, FileType, Mode, OFlags, fstat, openat, statat};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, fstat, openat, statat};
 use rustix::io::Errno;
 
 use crate::http::files::{Candidate, Directory, Representation, Role, Script, Usage, Wanted, media_types};
 use crate::proxy::disk::{DirectoryId, OpenDirectory};
 
+/// How long a response that has begun waits for the disk.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// A file of up to this size is read and closed at once.
 const SMALL_MAX: u64 = 32 * 1024;
 
@@ -24,10 +27,12 @@ const SMALL_MAX: u64 = 32 * 1024;
 const READ: OFlags = OFlags::NONBLOCK.union(OFlags::NOCTTY).union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
 
 /// Only the servers need the permission to read a script. This opens a link itself, instead of failing.
-const LOCATE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
+pub(super) const LOCATE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
 
 pub(super) enum Entry {
     File(Found),
+    /// A directory that is to be listed.
+    Directory(Box<FoundDirectory>),
     /// The value for the request's history.
     Script(Box<(Arc<Directory>, Script)>),
     /// The request names a directory without its final slash, and its index is a script.
@@ -45,6 +50,29 @@ pub(super) struct Found {
     pub(super) copy_names: Vec<PathBuf>,
 }
 
+pub(super) struct FoundDirectory {
+    pub(super) directory: Dir,
+    pub(super) place: Place,
+}
+
+/// Where a directory is.
+pub(super) struct Place {
+    pub(super) root: PathBuf,
+    pub(super) wanted: Wanted,
+    pub(super) state_dir: Option<DirectoryId>,
+    pub(super) path: PathBuf,
+    /// See [`Opened::resolved`].
+    pub(super) resolved: Option<PathBuf>,
+    pub(super) other_names: Vec<PathBuf>,
+}
+
+impl Place {
+    /// The directory's [other names](Root::other_names), and then its path below the root.
+    pub(super) fn names(&self) -> Vec<PathBuf> {
+        self.other_names.iter().chain([&self.path]).cloned().collect()
+    }
+}
+
 pub(super) enum Content {
     Small(Bytes),
     Large(File),
@@ -55,43 +83,57 @@ pub(super) enum FileFailure {
     File(io::Error),
 }
 
-/// The root is resolved unless it is `opened` already, so that a deployment can switch a link to it. That link must not
-/// reveal the keys in `state_dir`.
+pub(super) fn no_response() -> FileFailure {
+    FileFailure::Root(io::Error::other("the disk does not respond"))
+}
+
 pub(super) fn find(
     root: &Path,
     opened: &mut Option<OpenDirectory>,
     wanted: &Wanted,
     state_dir: Option<DirectoryId>,
 ) -> Result<Option<Entry>, FileFailure> {
-    let directory = match opened {
-        Some(directory) => directory,
-        None => opened.insert(OpenDirectory::at(root).map_err(|error| FileFailure::Root(error.into()))?),
-    };
-    Root { path: root, directory, link_targets: &wanted.directory.link_targets, state_dir }
-        .find(wanted)
-        .map_err(FileFailure::File)
+    Root::open(root, opened, wanted, state_dir)?.find(wanted).map_err(FileFailure::File)
 }
 
-struct Opened {
-    file: File,
-    metadata: Metadata,
+pub(super) struct Opened {
+    pub(super) file: File,
+    pub(super) metadata: Metadata,
     /// The path without links, if it had any: relative within the root, and otherwise absolute.
-    resolved: Option<PathBuf>,
+    pub(super) resolved: Option<PathBuf>,
     /// The subdirectory of the root that has the file, if its path had no links.
     parent: Option<OpenDirectory>,
 }
 
-struct Root<'a> {
+pub(super) struct Root<'a> {
     path: &'a Path,
     directory: &'a OpenDirectory,
     link_targets: &'a [PathBuf],
     state_dir: Option<DirectoryId>,
 }
 
-impl Root<'_> {
+impl<'a> Root<'a> {
+    /// The root is resolved unless it is `opened` already, so that a deployment can switch a link to it. That link must
+    /// not reveal the keys in `state_dir`.
+    pub(super) fn open(
+        path: &'a Path,
+        opened: &'a mut Option<OpenDirectory>,
+        wanted: &'a Wanted,
+        state_dir: Option<DirectoryId>,
+    ) -> Result<Self, FileFailure> {
+        let directory = match opened {
+            Some(directory) => directory,
+            None => opened.insert(OpenDirectory::at(path).map_err(|error| FileFailure::Root(error.into()))?),
+        };
+        Ok(Self { path, directory, link_targets: &wanted.directory.link_targets, state_dir })
+    }
+
     fn find(&self, wanted: &Wanted) -> io::Result<Option<Entry>> {
         for candidate in &wanted.candidates {
             let entry = match candidate.usage {
+                Usage::Send if candidate.role == Role::Listing => {
+                    self.open_directory(&candidate.path, wanted)?.map(Entry::Directory)
+                }
                 Usage::Send => self.load(candidate, wanted)?.map(Entry::File),
                 Usage::Run(_) => self.locate(candidate, wanted)?,
             };
@@ -100,6 +142,25 @@ impl Root<'_> {
             }
         }
         Ok(None)
+    }
+
+    /// `None` unless the path leads to a directory.
+    fn open_directory(&self, path: &Path, wanted: &Wanted) -> io::Result<Option<Box<FoundDirectory>>> {
+        let Some(Opened { file, resolved, .. }) = self.open_any(path, READ | OFlags::DIRECTORY)? else {
+            return Ok(None);
+        };
+        if self.state_dir == Some(DirectoryId::of(&fstat(&file)?)) {
+            return Ok(None);
+        }
+        let place = Place {
+            root: self.path.to_owned(),
+            wanted: wanted.clone(),
+            state_dir: self.state_dir,
+            path: path.to_owned(),
+            other_names: self.other_names(path, resolved.clone(), wanted)?,
+            resolved,
+        };
+        Ok(Some(Box::new(FoundDirectory { directory: Dir::new(file)?, place })))
     }
 
     /// Verifies that a script is a regular file.
@@ -132,7 +193,7 @@ impl Root<'_> {
     /// The names that the file at `path` also has: [`Opened::resolved`], and those in the directories of other rules.
     ///
     /// These directories are resolved for each request, because a deployment can switch their links at any time.
-    fn other_names(
+    pub(super) fn other_names(
         &self,
         path: &Path,
         resolved: Option<PathBuf>,
@@ -223,7 +284,11 @@ impl Root<'_> {
     }
 
     /// `None` unless the path leads to a regular file.
-    fn open_regular(&self, path: &Path, flags: OFlags) -> io::Result<Option<Opened>> {
+    pub(super) fn open_regular(&self, path: &Path, flags: OFlags) -> io::Result<Option<Opened>> {
+        Ok(self.open_any(path, flags)?.filter(|opened| opened.metadata.is_file()))
+    }
+
+    pub(super) fn open_any(&self, path: &Path, flags: OFlags) -> io::Result<Option<Opened>> {
         let opened = match self.open_without_links(self.directory, path, flags) {
             Err(Errno::LOOP | Errno::NOTDIR) => {
                 self.open_resolved(path, flags).map(|(fd, real)| (fd, None, Some(real)))
@@ -242,7 +307,7 @@ impl Root<'_> {
         };
         let file = File::from(fd);
         let metadata = file.metadata()?;
-        Ok(metadata.is_file().then_some(Opened { file, metadata, resolved, parent }))
+        Ok(Some(Opened { file, metadata, resolved, parent }))
     }
 
     /// The resolved path is opened without links too, in case one has changed meanwhile.
@@ -270,6 +335,9 @@ impl Root<'_> {
         path: &Path,
         flags: OFlags,
     ) -> Result<(OwnedFd, Option<OpenDirectory>), Errno> {
+        if path.as_os_str().is_empty() {
+            return Ok((openat(&directory.fd, ".", flags, Mode::empty())?, None));
+        }
         let (mut opened, mut names) = (None, path.components().peekable());
         while let Some(Component::Normal(name)) = names.next() {
             let parent = opened.as_ref().unwrap_or(directory);
