@@ -293,7 +293,8 @@ impl Inputs<'_> {
                 .filter(|n| self.is_candidate(*n, &passed_over, round))
                 .map(|n| {
                     let score = score(client, self.server(n).hash, self.server(n).settings.weight);
-                    (score / self.service.weight_factor(n, self.now), n)
+                    // An agent may report another load at each poll, and every change would move clients.
+                    (score / self.service.slow_start_fraction(n, self.now), n)
                 })
                 .min_by(|one, other| one.0.total_cmp(&other.0));
             let (_, position) = best?;

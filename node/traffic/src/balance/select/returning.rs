@@ -96,7 +96,7 @@ fn there_is_no_slow_start_after_startup_or_a_takeover() {
 }
 
 #[test]
-fn the_percentage_of_an_agent_scales_the_weight_with_every_algorithm() {
+fn the_percentage_of_an_agent_scales_the_weight_unless_clients_are_hashed() {
     for algorithm in ALL {
         let mut config = config(2, algorithm);
         config.services[0].servers[0].agent_port = Some(9999);
@@ -104,6 +104,8 @@ fn the_percentage_of_an_agent_scales_the_weight_with_every_algorithm() {
         let plan = plan(&config, &[]);
         for (percent, expected) in [(100, 1_900..2_100), (25, 900..1_100), (450, 2_600..2_800)] {
             plan.services[0].servers[0].state.set_agent_percent(percent);
+            let is_hash = matches!(algorithm, Algorithm::SourceHash { .. } | Algorithm::RequestHash(_));
+            let expected = if is_hash { 1_900..2_100 } else { expected };
             let got = shares(&plan, BACK, true)[0];
             assert!(expected.contains(&got), "{algorithm:?}, {percent} %: {got}");
         }
