@@ -166,8 +166,8 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Values: `"idempotent"` or `"unsent"`.
     /// Applies to: sites, and services with `balance = "request"`.
     ///
-    /// Requests that no server has received are always sent again. With `"idempotent"`, so are GET, HEAD, OPTIONS, TRACE, PUT and
-    /// DELETE, once. Write `"unsent"` for an application in which these methods are not safe to repeat.
+    /// Requests that no server has received are always sent again. With `"idempotent"`, so are GET, HEAD, OPTIONS, TRACE, PUT,
+    /// DELETE, QUERY and the methods of WebDAV except LOCK, once. Write `"unsent"` for an application in which these methods are not safe to repeat.
     ///
     ///     retry = "unsent"
     retry = word::<Retry>, shape: Some(Shape::of::<Retry>()), inheritable: true;

@@ -152,7 +152,7 @@ impl<'a> ParsedRequest<'a> {
         let mut facts = RequestFacts {
             body: BodyLength::of(meaning.body),
             is_head: meaning.kind == Kind::Head,
-            is_idempotent: matches!(method, b"GET" | b"HEAD" | b"OPTIONS" | b"TRACE" | b"PUT" | b"DELETE"),
+            is_idempotent: is_idempotent(method),
             is_http10,
             is_upgrade: meaning.kind == Kind::Upgrade && !is_http10,
             expects_continue: parsed.expects() && meaning.body.is_some() && !is_http10,
@@ -349,6 +349,13 @@ fn split_target(target: &[u8]) -> (Option<&[u8]>, &[u8]) {
 /// Whether a content type is gRPC's. gRPC-Web is ordinary HTTP.
 fn is_grpc(content_type: &[u8]) -> bool {
     matches!(content_type.strip_prefix(b"application/grpc"), Some([] | [b'+' | b';', ..]))
+}
+
+/// The methods that IANA's registry calls idempotent, without those that only version control uses.
+fn is_idempotent(method: &[u8]) -> bool {
+    matches!(method, b"GET" | b"HEAD" | b"OPTIONS" | b"TRACE" | b"PUT" | b"DELETE" | b"QUERY")
+        || matches!(method, b"PROPFIND" | b"PROPPATCH" | b"REPORT" | b"SEARCH" | b"ACL" | b"UNLOCK")
+        || matches!(method, b"MKCOL" | b"MKCALENDAR" | b"COPY" | b"MOVE")
 }
 
 #[cfg(test)]

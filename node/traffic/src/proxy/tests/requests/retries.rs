@@ -18,7 +18,7 @@ fn put(size: usize) -> String {
 #[test]
 fn an_idempotent_request_is_retried_with_its_body_on_another_server() {
     let (stand, origins) = running::<2>(|http| http.pool_timeout = Duration::ZERO);
-    for request in [GET.to_owned(), put(64 * 1024)] {
+    for request in [GET.replace("GET", "PROPFIND"), put(64 * 1024)] {
         let mut client = stand.client(&request);
         let (first, mut server) = accept_any(&origins);
         let sent = server.message();
