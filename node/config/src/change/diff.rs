@@ -456,7 +456,8 @@ fn service_fields(service: &Service) -> Fields {
     let route = |route: &Route| {
         let protocols = route.alpn.iter().map(|protocol| format!("alpn={protocol}"));
         let conditions: Vec<String> = route.names.iter().cloned().chain(protocols).collect();
-        format!("{} to {}", conditions.join(" "), route.service)
+        let clients = if conditions.is_empty() { "all TLS".to_owned() } else { conditions.join(" ") };
+        format!("{clients} to {}", route.service)
     };
     if !service.routes.is_empty() {
         fields.push(Field::new("routes", service.routes.iter().map(route).collect::<Vec<_>>().join("; ")));

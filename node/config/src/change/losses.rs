@@ -139,8 +139,10 @@ fn listeners(cluster: &ClusterConfig) -> BTreeMap<Port, Served<'_>> {
             } else {
                 served.names.extend(names);
             }
-            served.has_default |=
-                service.site.is_none() && (service.routes.is_empty() || !service.servers.is_empty());
+            let takes_all =
+                service.routes.iter().any(|route| route.names.is_empty() && route.alpn.is_empty());
+            served.has_default |= service.site.is_none()
+                && (service.routes.is_empty() || takes_all || !service.servers.is_empty());
         }
     }
     for address in cluster.page.iter().flat_map(|page| &page.listen) {

@@ -194,6 +194,7 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     /// Values: up to 8 names, each `{path}` with an optional extension or index, or a file such as `"/index.html"`.
     ///
     /// Unlike `fallback`, such a file is served for every path, and without `Cache-Control`.
+    /// Its name can have `{path}` or the groups of `path_regex`, as in `["/built/{1}", "/plain/{1}"]`.
     ///
     ///     files = "/srv/www"
     ///     try_files = ["{path}", "{path}.html", "{path}/index.html"]
@@ -450,6 +451,7 @@ impl Show for TryFile {
         match self {
             Self::Suffix(suffix) => Some(format!("{{path}}{suffix}").into()),
             Self::Fixed(file) => Some(file.as_str().into()),
+            Self::Built(name) => name.show(),
         }
     }
 }

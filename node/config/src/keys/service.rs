@@ -588,8 +588,10 @@ pub(crate) const ROUTE: &[Key<Route>] = keys! {
     /// The TLS server names (SNI) that this route matches.
     /// Values: a list of 1 to 256 host names, or patterns as in `site.names`.
     ///
+    /// A route without `names` and `alpn` takes all clients that speak TLS. So a VPN can share port 443, as the service's own server.
+    ///
     ///     names = ["mail.example.org", "*.mail.example.org"]
-    names, show: |route| route.names.show(), default: Some("none; required without `alpn`");
+    names, show: |route| route.names.show(), default: Some("any name, or none");
 
     /// The application protocols (ALPN) of which the client must offer at least one.
     /// Values: a list of at most 16 protocol names, which are case-sensitive.

@@ -113,6 +113,7 @@ impl Table {
             TryFile::Suffix(suffix) => {
                 (suffix.ends_with(".php") && !rule.runs_scripts()).then_some("/**.php")
             }
+            TryFile::Built(_) => None,
             TryFile::Fixed(file) => {
                 (file.ends_with(".php") && !rule.lists_script(file)).then_some(file.as_str())
             }

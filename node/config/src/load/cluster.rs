@@ -77,13 +77,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
         if let Some(parent) = service
             && generated.len() <= SERVICES_MAX
         {
-            generated.extend(rule_servers::generate(
-                (section, parent),
-                report,
-                &mut taken,
-                &listeners,
-                &defaults,
-            ));
+            generated.extend(rule_servers::generate((section, parent), report, &mut taken, &defaults));
         }
     }
     // These have no tables, so they come last.
@@ -92,6 +86,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     validate::service::check_default_acls(&defaults, report, &named);
     let valid: HashMap<&str, &Service> = services.iter().flatten().map(|it| (&*it.name, it)).collect();
     let is_within_limits = is_within_limits(root, report, &services);
+    let hops = validate::hops::Hops::new(&valid);
     let mut ports = sites::SharedPorts::default();
     let mut counters = validate::rate_counters::RateCounters::default();
     for (section, service) in sections.iter().chain(&sites).zip(&services) {
@@ -99,7 +94,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
         if report.is_full() || !is_within_limits {
             return ClusterConfig::default();
         }
-        validate::service::check(section, service.as_ref(), report, &named, &listeners);
+        validate::service::check(section, service.as_ref(), report, &named, (&listeners, &hops));
         let Some(service) = service else { continue };
         rules::check_rules(section, service, report, (&named, &valid));
         rules::check_policies(section, service, report, &named, &valid);

@@ -3,7 +3,6 @@
 use crate::document::section::{Section, UniqueValues};
 use crate::model::{Balance, Conditions, Http, Listed, Service};
 use crate::parse::defaults::Defaults;
-use crate::parse::listeners::Listeners;
 use crate::parse::{rule, server};
 use crate::text::problem::{Fault, Report};
 use crate::validate;
@@ -18,7 +17,6 @@ pub(crate) fn generate(
     (section, parent): (&Section<'_>, &mut Service),
     report: &mut Report<'_>,
     taken: &mut UniqueValues,
-    listeners: &Listeners,
     defaults: &Defaults<'_>,
 ) -> Vec<Service> {
     let mut generated = Vec::new();
@@ -42,7 +40,6 @@ pub(crate) fn generate(
         for server in &mut service.servers {
             server.on_demand |= parent.rules[at].on_demand;
         }
-        validate::service::refuse_loops(section, report, listeners);
         validate::service::refuse_unfit_source(section, &service, report);
         validate::same_port::refuse_unfit(section, &service, true, report);
         parent.rules[at].service = Some(service.name.clone());

@@ -199,6 +199,7 @@ impl Rule {
         let urls = self.rewrite.iter().chain(&self.redirect).chain(login);
         let params = self.fastcgi.params.values().flatten();
         let query = self.fallback_script().and_then(|script| script.query).map(|query| &query.text);
+        let edits = edits.chain(self.try_files.iter().map(TryFile::last_capture));
         urls.chain(params).chain(query).map(Template::last_capture).chain(edits).max().unwrap_or(0)
     }
 
@@ -395,16 +396,24 @@ pub enum TryFile {
     Suffix(String),
     /// This file below the root, whatever the request's path is.
     Fixed(String),
+    /// A path below the root that has `{path}`, or groups of `path_regex`.
+    Built(Template),
 }
 
 impl TryFile {
-    /// The text after `{path}`, unless the name is fixed.
+    /// The text after `{path}`, if the name begins with that.
     #[must_use]
     pub fn suffix(&self) -> Option<&str> {
         match self {
             Self::Suffix(suffix) => Some(suffix),
-            Self::Fixed(_) => None,
+            Self::Fixed(_) | Self::Built(_) => None,
         }
+    }
+
+    /// The highest number of a group that the name uses; 0 if it uses none.
+    #[must_use]
+    pub fn last_capture(&self) -> u8 {
+        if let Self::Built(name) = self { name.last_capture() } else { 0 }
     }
 }
 

@@ -104,7 +104,7 @@ fn port(address: &Endpoint) -> Option<u16> {
     address.inet().map(|at| at.port())
 }
 
-fn wildcard(at: SocketAddr) -> Endpoint {
+pub(crate) fn wildcard(at: SocketAddr) -> Endpoint {
     let any = if at.is_ipv4() { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { Ipv6Addr::UNSPECIFIED.into() };
     Endpoint::Inet(SocketAddr::new(any, at.port()))
 }

@@ -149,6 +149,11 @@ fn refuse_unmatched(section: &Section<'_>, rule: &Rule, report: &mut Report<'_>)
         let what =
             "this replaces what `path`, `path_is` or `path_regex` matched, and the rule has none of them";
         section.fault(report, "rewrite", Fault::new(what, "add one; path = \"/\" matches every request"));
+    } else if rule.try_files.iter().any(|name| name.last_capture() > 0)
+        && ["path", "path_is", "rewrite"].iter().any(|key| section.has(key))
+    {
+        let what = "groups need the request's whole path, which `path`, `path_is` and `rewrite` change";
+        section.fault(report, "try_files", Fault::new(what, "select the requests with `path_regex` alone"));
     } else if has_query && !rule.rewrites_whole_path() {
         let what = "the rest of the path follows this prefix, so it cannot have a query";
         section.fault(report, "rewrite", Fault::new(what, "match the whole path with `path_regex`"));

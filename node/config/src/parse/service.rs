@@ -176,8 +176,7 @@ fn route(section: &Section<'_>, report: &mut Report<'_>) -> Option<Route> {
     let service = section.required(report, "service", "\"web\"", values::name);
     let count = section.list("names").len();
     let alpn = tls::alpn(section, report);
-    let is_by_protocol_only = !section.has("names") && !section.list("alpn").is_empty();
-    if !is_by_protocol_only && !(1..=ROUTE_NAMES_MAX).contains(&count) {
+    if section.has("names") && !(1..=ROUTE_NAMES_MAX).contains(&count) {
         let what = format!("{count} names, not 1 to {ROUTE_NAMES_MAX}");
         let remedy = "write names = [\"www.example.org\", \"*.example.org\"]";
         section.fault(report, "names", Fault::new(what, remedy));

@@ -591,3 +591,17 @@ fn direct_server_return_shares_its_address_only_with_another_port() {
         assert!(told.contains("service dns has 192.0.2.80 already"), "{told}");
     }
 }
+
+#[test]
+fn a_server_may_be_a_listener_on_loopback_unless_its_clients_come_back() {
+    let chain = |inner: &str, last: &str| {
+        let text = format!(
+            "[[service]]\nname = 'a'\nlisten = ['0.0.0.0:80']\nservers = ['{inner}']\n\
+             [[service]]\nname = 'b'\nlisten = ['{inner}']\nservers = ['{last}']\n"
+        );
+        parse_cluster(&text, "c").err().map(|problems| printed(&problems)).unwrap_or_default()
+    };
+    assert_eq!(chain("127.0.0.1:81", "10.0.0.1:80"), "");
+    assert!(chain("127.0.0.1:81", "127.0.0.1:80").contains("would loop"));
+    assert!(chain("10.0.0.2:81", "10.0.0.1:80").contains("would loop"));
+}

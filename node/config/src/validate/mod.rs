@@ -5,6 +5,7 @@ pub(crate) mod combined;
 pub(crate) mod dns;
 pub(crate) mod dsr;
 pub(crate) mod forward;
+pub(crate) mod hops;
 mod http;
 pub(crate) mod placement;
 pub(crate) mod rate_counters;

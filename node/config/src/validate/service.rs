@@ -1,5 +1,6 @@
 //! Validates a service against the rest of the file, and its keys against each other.
 
+use super::hops::Hops;
 use super::{check, dsr, http, same_port};
 use crate::document::section::Section;
 use crate::document::tables;
@@ -29,9 +30,12 @@ pub(crate) fn check(
     service: Option<&Service>,
     report: &mut Report<'_>,
     named: &References,
-    listeners: &Listeners,
+    (listeners, hops): (&Listeners, &Hops<'_>),
 ) {
-    refuse_loops(section, report, listeners);
+    let rules = crate::parse::rule::sections(section, &mut Report::new("", ""));
+    for section in rules.iter().filter(|rule| rule.has("servers")).chain([section]) {
+        refuse_loops(section, report, listeners, hops);
+    }
     let name = word(section, "name").unwrap_or_default();
     let may_be_idle = named.has_routing() && service.is_none_or(can_be_target);
     let needs_listen = !section.is_site() && !section.has("dsr") && !named.is_routed(&name) && !may_be_idle;
@@ -68,15 +72,15 @@ fn can_be_target(service: &Service) -> bool {
     service.transport != Transport::Udp && service.routes.is_empty()
 }
 
-/// Reports servers whose address is one of our own listeners, because connections to them would loop.
-pub(crate) fn refuse_loops(section: &Section<'_>, report: &mut Report<'_>, listeners: &Listeners) {
+/// Reports servers whose address is one of our own listeners, unless they are inner hops. Connections to them would loop.
+fn refuse_loops(section: &Section<'_>, report: &mut Report<'_>, listeners: &Listeners, hops: &Hops<'_>) {
     let mut quiet = Report::new("", "");
     let special_servers = ["emergency", "abuse"].map(|key| section.table(&mut quiet, key));
     let servers = section.tables(&mut quiet, "server", "name", SERVERS_MAX);
     let tables: Vec<_> = servers.into_iter().chain(special_servers.into_iter().flatten()).collect();
     for (table, key) in tables.iter().map(|table| (table, "address")).chain([(section, "servers")]) {
         for address in table.each(&mut quiet, key, SERVERS_MAX, server_url::address) {
-            if let Some(own) = listeners.at(&address) {
+            if let Some(own) = listeners.at(&address).filter(|_| !hops.is_inner(&address)) {
                 let what =
                     format!("{address} is where service {} listens: connections would loop", own.service);
                 table.fault(report, key, Fault::new(what, "write the address of the server itself"));

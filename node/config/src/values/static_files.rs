@@ -83,9 +83,12 @@ pub(crate) fn try_files(value: &DeValue<'_>) -> Result<Vec<TryFile>, Fault> {
 fn try_file(given: &str) -> Result<TryFile, Fault> {
     let example = r#"write a list such as ["{path}", "{path}.html", "{path}/index.html"]"#;
     if given.starts_with('/') {
-        let is_file = !given.ends_with('/') && !given.contains("/.") && !given.contains(['{', '$']);
+        let is_file = !given.ends_with('/') && !given.contains("/.") && !given.contains('$');
         let what = format!("{} is not a file below the directory of `files`", quoted(given));
         return match path(given) {
+            Ok(file) if is_file && file.contains('{') => template::of_path_and_groups(&file)
+                .map(TryFile::Built)
+                .ok_or_else(|| Fault::new(what, example)),
             Ok(file) if is_file => Ok(TryFile::Fixed(file)),
             _ => Err(Fault::new(what, example)),
         };

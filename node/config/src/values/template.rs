@@ -147,14 +147,19 @@ pub(crate) fn rewrite(value: &DeValue<'_>) -> Checked<Template> {
     })
 }
 
-/// Parses the query of `fallback`, without its `?`.
-pub(super) fn fallback_query(given: &str) -> Checked<Template> {
+/// Parses printable text with no other variables than `{path}` and the groups of `path_regex`.
+pub(super) fn of_path_and_groups(given: &str) -> Option<Template> {
     let is_allowed = |piece: &Piece| match piece {
         Piece::Text(text) => text.chars().all(|c| c.is_ascii_graphic() && !"#{}?$".contains(c)),
         Piece::Capture(_) | Piece::Variable(Variable::Path) => true,
         Piece::Variable(_) | Piece::Named(..) | Piece::Encoded(_) => false,
     };
-    parse(given).ok().filter(|query| query.0.iter().all(is_allowed)).ok_or_else(|| {
+    parse(given).ok().filter(|text| text.0.iter().all(is_allowed))
+}
+
+/// Parses the query of `fallback`, without its `?`.
+pub(super) fn fallback_query(given: &str) -> Checked<Template> {
+    of_path_and_groups(given).ok_or_else(|| {
         let remedy = "write \"/index.php?q={path}\", with no variables but {path} and {1} to {9}; the client's query is appended";
         Fault::new(format!("{} is not a query for a fallback", quoted(given)), remedy)
     })

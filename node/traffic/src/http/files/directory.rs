@@ -7,8 +7,10 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cygnet_config::model::{Fallback, FallbackQuery, FastCgi, Rule, ScriptPattern, TryFile};
+use cygnet_config::compile_regex;
+use cygnet_config::model::{Fallback, FallbackQuery, FastCgi, Piece, Rule, ScriptPattern, Template, TryFile};
 use percent_encoding::percent_decode;
+use regex::bytes::Regex;
 
 use super::script_list::{PathInfo, Script, ScriptList};
 use super::scripts::Sources;
@@ -39,6 +41,8 @@ pub struct Directory {
     pub fastcgi: FastCgi,
     pub has_servers: bool,
     pub link_targets: Vec<PathBuf>,
+    /// The rule's `path_regex`, if `try_files` uses its groups.
+    patterns: Vec<Regex>,
 }
 
 /// The files that a request is for.
@@ -149,6 +153,8 @@ impl Directory {
         let has_servers = rule.fallback == Some(Fallback::Servers);
         // A script without an extension may be written in any language.
         let is_any_language = has_servers || rule.scripts.iter().any(|script| script.extension().is_none());
+        let has_groups = try_files.iter().any(|name| name.last_capture() > 0);
+        let patterns = rule.when.path_regex.iter().filter(|_| has_groups);
         Arc::new(Self {
             try_files,
             media_types: rule.media_types.clone(),
@@ -163,6 +169,7 @@ impl Directory {
             fastcgi: rule.fastcgi.clone(),
             has_servers,
             link_targets: rule.link_targets.clone(),
+            patterns: patterns.flat_map(|pattern| compile_regex(pattern, rule.ignore_case)).collect(),
         })
     }
 
@@ -173,6 +180,7 @@ impl Directory {
         let mut candidates = self.named_scripts(path);
         for name in &self.try_files {
             candidates.extend(match name {
+                TryFile::Built(name) => decoded.as_ref().and_then(|path| self.built(name, path)),
                 TryFile::Suffix(suffix) => decoded.as_ref().and_then(|path| self.candidate(path, suffix)),
                 TryFile::Fixed(file) => self.relative(file.as_bytes()).map(|path| Candidate {
                     usage: self.usage(&path),
@@ -204,6 +212,22 @@ impl Directory {
             accepts: PRECOMPRESSED.map(|stored| compression::accepts(fields, stored.coding)),
             other_roots: None,
         }
+    }
+
+    /// The file that a name with variables stands for. `path` is decoded.
+    fn built(&self, name: &Template, path: &[u8]) -> Option<Candidate> {
+        let groups = self.patterns.iter().find_map(|pattern| pattern.captures(path));
+        let mut file = Vec::new();
+        for piece in &name.0 {
+            file.extend_from_slice(match piece {
+                Piece::Text(text) => text.as_bytes(),
+                Piece::Capture(number) => {
+                    groups.as_ref()?.get(usize::from(*number)).map_or(&[], |it| it.as_bytes())
+                }
+                _ => path,
+            });
+        }
+        self.candidate(&file, "")
     }
 
     /// The listed scripts with which a path begins, the shortest first. `path` is still encoded.

@@ -27,6 +27,13 @@ fn names_are_tried_in_their_order_and_a_directory_has_only_indexes() {
 }
 
 #[test]
+fn a_name_can_have_groups_and_still_names_no_hidden_file() {
+    let keys = "path_regex = '^/m/x(.*)'\ntry_files = ['/a/{1}', '/b{path}']";
+    assert_eq!(tried(keys, "/m/xc%20d"), ["a/c d", "b/m/xc d"]);
+    assert_eq!(tried(keys, "/m/x../c"), ["b/m/x../c"]);
+}
+
+#[test]
 fn a_fixed_name_is_tried_for_every_path() {
     let keys = "try_files = ['{path}', '/app.html']";
     assert_eq!(tried(keys, "/gone.js"), ["gone.js", "app.html"]);

@@ -31,6 +31,7 @@ struct Target {
 
 #[derive(Debug)]
 struct ProtocolRoute {
+    /// Empty: any protocol, or none.
     alpn: Vec<String>,
     /// `None`: any name, or none.
     names: Option<HostMap<()>>,
@@ -41,7 +42,7 @@ impl ProtocolRoute {
     fn matches(&self, host: Option<&[u8]>, offered: &[impl AsRef<[u8]>]) -> bool {
         let is_offered = |protocol: &String| offered.iter().any(|it| it.as_ref() == protocol.as_bytes());
         let has_host = |names: &HostMap<()>| host.is_some_and(|host| names.host(host).is_some());
-        self.alpn.iter().any(is_offered) && self.names.as_ref().is_none_or(has_host)
+        (self.alpn.is_empty() || self.alpn.iter().any(is_offered)) && self.names.as_ref().is_none_or(has_host)
     }
 }
 
@@ -54,7 +55,7 @@ impl Routes {
             let Some(service) = service(&route.service) else { continue };
             let target = Target { order, service };
             let names = route.names.iter().map(String::as_str);
-            if route.alpn.is_empty() {
+            if route.alpn.is_empty() && !route.names.is_empty() {
                 by_name.extend(names.map(|name| (name, target.clone())));
             } else {
                 let names = (!route.names.is_empty()).then(|| HostMap::new(names.map(|name| (name, ()))));

@@ -266,7 +266,7 @@ impl Handshake {
             }
         };
         let service = &client.service;
-        let routes = service.routes.as_ref();
+        let routes = service.routes.as_ref().filter(|_| is_tls);
         let routed =
             routes.and_then(|routes| routes.service(name.as_deref().unwrap_or_default(), &offered)).cloned();
         let has_only_routes = service.servers.is_empty() && !service.settings.dummy;

@@ -77,3 +77,20 @@ async fn a_client_is_routed_by_the_protocols_that_it_offers() {
     assert_eq!(reached(&stand, 2, b"\x02h2").await, "plain");
     assert_eq!(reached(&stand, 2, b"").await, "plain");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_route_without_conditions_takes_only_the_clients_that_speak_tls() {
+    let mut stand = Stand::new(&[greeting("plain").await]);
+    let mut inner = Service::new("inner");
+    inner.servers.push(Server::new("s0", greeting("inner").await));
+    stand.config.services.push(inner);
+    stand.service().routes = vec![Route { service: "inner".to_owned(), ..Route::default() }];
+    stand.apply();
+    assert_eq!(reached(&stand, 2, b"").await, "inner");
+
+    let mut stream = stand.connect_from(IpAddr::from([127, 0, 0, 2])).await;
+    stream.write_all(b"SSH-2.0-a\r\n").await.unwrap();
+    let mut name = [0; 5];
+    stream.read_exact(&mut name).await.unwrap();
+    assert_eq!(&name, b"plain");
+}
