@@ -3,6 +3,7 @@
 mod certificates;
 mod first_match;
 mod hashed_names;
+mod inner_hops;
 mod mistakes;
 mod old_defaults;
 pub(crate) mod outcome;
@@ -35,6 +36,7 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<ImportRes
     let node_texts: Vec<_> = nodes.iter().map(|node| Itemized::of(&node.table).text).collect();
     old_defaults::write(&mut draft.cluster);
     draft.counters.share(&mut draft.cluster, &mut notes);
+    inner_hops::resolve(&mut draft.cluster);
     hashed_names::align(&mut draft.cluster);
     protection::close_lost_gates(&mut draft.cluster, &mut notes);
     protection::keep_letter_case(&mut draft.cluster, &mut notes);

@@ -128,6 +128,15 @@ pub struct Files {
 }
 
 impl Files {
+    /// Whether `localhost` also stands for `::1`.
+    pub(crate) fn has_ipv6_localhost(&self) -> bool {
+        let hosts = self.read_uncounted(&self.resolve("/etc/hosts", Path::new("")));
+        lossy_text_of(&hosts.unwrap_or_default()).lines().any(|line| {
+            let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
+            words.next() == Some("::1") && words.any(|name| name == "localhost")
+        })
+    }
+
     /// Absolute paths in a configuration are looked up below `root`.
     #[must_use]
     pub fn new(root: &Path) -> Self {

@@ -128,7 +128,7 @@ pub(super) fn judge_remaining(parent: &Statement, notes: &mut Notes) {
                 (Severity::Translated, "")
             }
             Some((_, verdict, message)) => (*verdict, *message),
-            None => (Lost, "not a keyword that keepalived has in this place, so it is left out"),
+            None => (Different, "keepalived ignores this keyword in this place, so it is left out"),
         };
         statement.judge(verdict, message, notes);
     }

@@ -156,6 +156,7 @@ pub(crate) fn complete(
     // The nodes that have a check, by address.
     let mut checking: BTreeMap<usize, BTreeSet<usize>> = BTreeMap::new();
     for (node, Configuration { root, globals }) in configurations.iter().enumerate() {
+        let mut owners: BTreeMap<usize, Vec<&Statement>> = BTreeMap::new();
         for owner in root.all("vrrp_instance vrrp_sync_group") {
             let vip = match owner.keyword() {
                 "vrrp_instance" => pair.vip_of(node, owner.word(1)),
@@ -171,12 +172,15 @@ pub(crate) fn complete(
                 }
                 continue;
             };
-            if let Some(check) = script::translate(owner, root, &proxies, context) {
-                add_check(&mut pair.vips[vip].table, check, &mut context.notes);
-                checking.entry(vip).or_default().insert(node);
-            }
+            owners.entry(vip).or_default().push(owner);
             for hook in hooks::notify(owner, &pair.vips[vip].name, &proxies, context) {
                 pair.add_hook(hook);
+            }
+        }
+        for (vip, owners) in owners {
+            if let Some(check) = script::translate(&owners, root, &proxies, context) {
+                add_check(&mut pair.vips[vip].table, check, &mut context.notes);
+                checking.entry(vip).or_default().insert(node);
             }
         }
         if let Some(hook) = hooks::mail(root, globals, &mut context.notes) {

@@ -145,7 +145,7 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
     (Lost, "the server gets the client's method, headers and body", "proxy_method *_pass_request_*"),
     (
         Lost,
-        "`X-Accel-Redirect` is not followed, so a response that leads to this location gets status 502",
+        "`X-Accel-Redirect` can lead only to a prefix with plain files, so a response that leads here gets status 502",
         "internal",
     ),
     (

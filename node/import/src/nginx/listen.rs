@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
-use std::path::Path;
 
 use cygnet_config::model::{Endpoint, PortRange};
 use cygnet_config::{LISTENS_MAX, PROXIED_RANGE_PORTS_MAX};
@@ -55,22 +54,13 @@ pub(super) fn ranges(listen: &Statement, context: &mut Context) -> Vec<Endpoint>
     if takes_ipv4 {
         ips.push(Ipv4Addr::UNSPECIFIED.into());
     }
-    if values::split_port(listen.arg(0)).0 == "localhost" && has_ipv6_localhost(context) {
+    if values::split_port(listen.arg(0)).0 == "localhost" && context.files.has_ipv6_localhost() {
         ips.push(Ipv6Addr::LOCALHOST.into());
     }
     ips.into_iter()
         .filter_map(|ip| PortRange::new(SocketAddr::new(ip, *ports.start()), *ports.end()))
         .map(Endpoint::from)
         .collect()
-}
-
-/// Whether nginx finds `::1` for `localhost` too. It listens on all addresses of a name.
-fn has_ipv6_localhost(context: &Context) -> bool {
-    let hosts = context.files.read_uncounted(&context.files.resolve("/etc/hosts", Path::new("")));
-    cygnet_config::lossy_text_of(&hosts.unwrap_or_default()).lines().any(|line| {
-        let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
-        words.next() == Some("::1") && words.any(|name| name == "localhost")
-    })
 }
 
 /// The `listen` directives of a server for QUIC, each with its port. They add HTTP/3 to the addresses of that port.

@@ -32,7 +32,8 @@ use crate::context::Context;
 use crate::input::{Error, Sources};
 
 pub(crate) fn translate(sources: &Sources, context: &mut Context) -> Result<(), Error> {
-    let configuration = reader::read(&sources.nginx, context)?;
+    let mut configuration = reader::read(&sources.nginx, context)?;
+    http::missing_files::normalize(&mut configuration.main, &mut context.notes);
     let (main, directory) = (&configuration.main, &configuration.directory);
     for section in main.named("stream") {
         stream::translate(&Scope::new(&section.block, directory), context);

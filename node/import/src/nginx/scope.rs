@@ -10,6 +10,8 @@ use crate::report::{Directive, Notes};
 #[derive(Clone, Debug)]
 pub(super) struct Scope<'a> {
     block: &'a Block,
+    /// An `if` of the block, whose settings come before its own.
+    branch: Option<&'a Block>,
     /// The enclosing blocks, from the outermost.
     outer: Vec<&'a Block>,
     directory: &'a Path,
@@ -17,12 +19,17 @@ pub(super) struct Scope<'a> {
 
 impl<'a> Scope<'a> {
     pub(super) fn new(block: &'a Block, directory: &'a Path) -> Self {
-        Self { block, outer: Vec::new(), directory }
+        Self { block, branch: None, outer: Vec::new(), directory }
     }
 
     pub(super) fn enter(&self, statement: &'a Statement) -> Self {
         let outer = [self.outer.as_slice(), &[self.block]].concat();
-        Self { block: &statement.block, outer, directory: self.directory }
+        Self { block: &statement.block, branch: None, outer, directory: self.directory }
+    }
+
+    /// The scope for the requests that leave the steps of a location in one of its `if`s.
+    pub(super) fn in_branch(&self, statement: &'a Statement) -> Self {
+        Self { branch: Some(&statement.block), ..self.clone() }
     }
 
     /// The innermost block, for the directives that are not inherited.
@@ -32,7 +39,7 @@ impl<'a> Scope<'a> {
 
     /// All blocks, from the innermost.
     pub(super) fn blocks(&self) -> impl Iterator<Item = &'a Block> {
-        std::iter::once(self.block).chain(self.outer.iter().rev().copied())
+        self.branch.into_iter().chain([self.block]).chain(self.outer.iter().rev().copied())
     }
 
     /// The statements of the innermost block that has one of these names.

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use crate::report::Directive;
 use crate::report::notes::Words;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Statement {
     pub(super) name: String,
     pub(super) args: Words,
@@ -36,7 +36,7 @@ impl Statement {
 }
 
 /// Statements in their order. An index keeps the lookup of an inherited setting quick in a block with thousands of servers.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Block {
     statements: Vec<Statement>,
     by_name: HashMap<String, Vec<usize>>,
@@ -51,6 +51,13 @@ impl Block {
             self.upstreams.entry(statement.arg(0).to_ascii_lowercase()).or_insert(self.statements.len());
         }
         self.statements.push(statement);
+    }
+
+    /// Changes the statements, and builds the index anew.
+    pub(super) fn edit(&mut self, change: impl FnOnce(&mut Vec<Statement>)) {
+        let mut statements = std::mem::take(self).statements;
+        change(&mut statements);
+        statements.into_iter().for_each(|statement| self.push(statement));
     }
 
     pub(super) fn statements(&self) -> &[Statement] {

@@ -78,6 +78,25 @@ pub(crate) fn anchored_prefix(pattern: &str) -> Option<String> {
     Some(take_literal(pattern.strip_prefix('^')?).0)
 }
 
+/// The beginning of a pattern up to the last slash that every match has.
+pub(crate) fn up_to_last_slash(pattern: &str) -> Option<String> {
+    let all = tokens(pattern);
+    let mut depth = 0;
+    let mut last = None;
+    for (at, token) in all.iter().enumerate() {
+        match *token {
+            "(" => depth += 1,
+            ")" => depth -= 1,
+            "|" if depth == 0 => return None,
+            "/" | r"\/" if depth == 0 && !matches!(all.get(at + 1), Some(&("?" | "*" | "{"))) => {
+                last = Some(at);
+            }
+            _ => {}
+        }
+    }
+    Some(all[..=last?].concat())
+}
+
 /// The pattern, extended to match the whole text. Both proxies replace a whole value, and Cygnet only the match.
 pub(crate) fn spanning(pattern: &str) -> String {
     format!("^.*?(?:{pattern}).*")

@@ -144,13 +144,15 @@ fn clients_without_tls_get_no_further_than_before() {
         " tcp-request content accept if { req.ssl_hello_type 1 }\n tcp-request content reject",
     ] {
         let (outcome, cluster) = frontend(&format!("{gate}\n{route}"));
-        assert_eq!((cluster.services[1].servers.len(), cluster.services[1].routes.len()), (0, 1), "{gate}");
-        assert!(messages(&outcome, Severity::Broken)[0].starts_with("ACCESS RULE LOST"), "{gate}");
+        assert_eq!((cluster.services[1].servers.len(), cluster.services[1].routes.len()), (0, 2), "{gate}");
+        assert!(cluster.services[1].routes[1].names.is_empty(), "{gate}");
+        assert!(messages(&outcome, Severity::Broken).is_empty(), "{gate}");
     }
-    let (outcome, _) = frontend(
+    let (outcome, cluster) = frontend(
         " tcp-request content accept if { req.len gt 0 }\n use_backend tls if { req.ssl_hello_type 1 }\n default_backend ssh",
     );
-    assert!(messages(&outcome, Severity::Broken)[0].ends_with("go to tls instead of ssh"));
+    assert!(messages(&outcome, Severity::Broken).is_empty());
+    assert_eq!(cluster.services[1].routes[0].service, "tls");
     let (outcome, cluster) =
         frontend(&format!(" tcp-request content accept if {{ req.ssl_hello_type 1 }}\n{route}"));
     assert!(messages(&outcome, Severity::Broken).is_empty() && cluster.services[1].servers.len() == 1);

@@ -121,3 +121,20 @@ fn a_command_that_begins_with_sudo_is_lost() {
     let outcome = super::import_texts(&[("lb1.conf", &text)]).unwrap();
     assert!(!outcome.text("cluster.toml").unwrap().contains("[vip.check]"));
 }
+
+#[test]
+fn several_scripts_of_an_address_become_one_command() {
+    let keepalived = format!(
+        "vrrp_script a {{\nscript \"/usr/bin/curl -s http://127.0.0.1:8080/\"\ninterval 3\n}}\n\
+         vrrp_script b {{\nscript \"/usr/bin/test ! -e /pause\"\nfall 2\n}}\n{}",
+        instance("track_script {\na\nb\n}")
+    );
+    let outcome = super::import_texts(&[("keepalived.conf", &keepalived)]).unwrap();
+    assert_eq!(outcome.notes_with(Disposition::Lost).count(), 0);
+    let text = outcome.text("cluster.toml").unwrap();
+    for part in
+        ["'http://127.0.0.1:8080/' && '/usr/bin/test' '!' '-e' '/pause'", "interval = \"3s\"", "fall = 2"]
+    {
+        assert!(text.contains(part), "no {part} in\n{text}");
+    }
+}

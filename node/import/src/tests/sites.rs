@@ -70,7 +70,8 @@ fn the_methods_of_limit_except_reach_no_named_location() {
 
 #[test]
 fn a_named_location_that_leads_back_is_refused() {
-    let rules = rules("root /srv; location / { try_files $uri @a; } location @a { rewrite ^ /b last; }");
+    let rules =
+        rules("root /srv; location / { try_files $uri @a; } location @a { rewrite ^ /b last; return 404; }");
     assert_eq!(rules.last().unwrap().respond, Some(501));
 }
 

@@ -8,6 +8,7 @@ use cygnet_config::{CONNECTIONS_MAX, WEIGHT_MAX};
 use crate::draft::Table;
 use crate::draft::names::Names;
 use crate::haproxy::frontend::ServerPort;
+use crate::haproxy::frontend::listener::substitute_path;
 use crate::haproxy::keywords::{Options, server_options};
 use crate::haproxy::read::{Line, Section};
 use crate::haproxy::translation::{Setting, Translation};
@@ -107,6 +108,10 @@ pub(super) fn read<'a>(
     servers
 }
 
+fn binds(section: &Section, socket: &str) -> bool {
+    section.all("bind").any(|line| line.peek().get(1).is_some_and(|it| it.split(',').any(|it| it == socket)))
+}
+
 fn endpoint(cx: &mut Translation<'_>, line: &Line, default: ServerPort) -> Option<String> {
     let port = |text: &str| {
         let number = match (text.as_bytes(), default) {
@@ -118,7 +123,15 @@ fn endpoint(cx: &mut Translation<'_>, line: &Line, default: ServerPort) -> Optio
         };
         Some(number.to_string())
     };
-    let found = match address(line.word(address_position(line))) {
+    let given = line.word(address_position(line));
+    let found = match address(given) {
+        // The resolver may give HAProxy either address of this name, and Cygnet finds the program at both.
+        Address::Ip(_, text) if given.split(':').next() == Some("localhost") => {
+            port(text).map(|port| format!("localhost:{port}"))
+        }
+        Address::Other("abns" | "abnsz") if cx.config.sections.iter().any(|it| binds(it, given)) => {
+            Some(format!("unix:{}", substitute_path(given)))
+        }
         Address::Ip(ip, _) if ip.is_unspecified() => {
             cx.notes.lost(line.id, "the server is left out: Cygnet needs its address in the file");
             return None;
@@ -223,7 +236,7 @@ impl Server<'_> {
             return cx.notes.lost(id, "the agent is not polled: Cygnet needs one at `agent-port` of the server itself, and sends it nothing");
         };
         self.table.set("agent_port", port, None);
-        cx.notes.different(id, "the agent is polled every 2 s; its percentage is not rounded to a whole weight, and `maxconn:` has no effect");
+        cx.notes.different(id, "the agent is polled every 2 s; its percentage is not rounded to a whole weight, with a hash only 0 % counts, and `maxconn:` has no effect");
     }
 
     /// The keys of `[service.server.tls]`. `sni` is the option with the name for the handshake.

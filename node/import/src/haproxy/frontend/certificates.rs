@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cygnet_config::host_patterns;
 use openssl::nid::Nid;
 use openssl::x509::X509;
 
@@ -9,7 +10,7 @@ use super::Listener;
 use crate::draft::Table;
 use crate::haproxy::keywords::Options;
 use crate::haproxy::translation::Translation;
-use crate::report::Directive;
+use crate::report::{Directive, Severity};
 
 /// The files in a directory of certificates that are none.
 const COMPANIONS: [&str; 4] = [".key", ".issuer", ".ocsp", ".sctl"];
@@ -139,15 +140,21 @@ fn listed(
     let mut paths = Vec::new();
     for line in cx.read_list(list).unwrap_or_default() {
         let (named, rest) = line.split_once([' ', '\t']).unwrap_or((&line, ""));
+        let path = resolve(cx, named);
         let options = rest.split_once(']').map_or("", |(options, _)| options);
         if options.split(['[', ' ', '\t']).any(|word| RESTRICTIONS.iter().any(|it| word.starts_with(it))) {
             cx.notes
                 .lost(source, "the `crt-list` restricts the clients of some names; write a site for each");
             gates.extend((!gates.contains(&source)).then_some(source));
         } else if !rest.is_empty() {
-            cx.notes.lost(source, "the options and name filters in the `crt-list` do not apply");
+            let certificate = index(cx, std::slice::from_ref(&path), source);
+            let mut filters = rest.rsplit(']').next().unwrap_or_default().split_whitespace();
+            let is_own = |name: &str| certificate.keys().any(|own| host_patterns::includes(own, name));
+            let severity = if filters.all(is_own) { Severity::Different } else { Severity::Lost };
+            let how = "a certificate serves all names that it has, with the options of `bind` instead of those in the `crt-list`";
+            cx.notes.remark(source, severity, how);
         }
-        paths.push(resolve(cx, named));
+        paths.push(path);
     }
     paths
 }

@@ -7,7 +7,7 @@ use cygnet_config::{LISTENS_MAX, PROXIED_RANGE_PORTS_MAX};
 
 use crate::haproxy::backend::{has_port_offset, takes_client_port};
 use crate::haproxy::keywords::{Options, bind_options};
-use crate::haproxy::read::{Config, Line};
+use crate::haproxy::read::{Config, Line, Section};
 use crate::haproxy::translation::Translation;
 use crate::haproxy::values::{Address, address};
 use crate::report::Directive;
@@ -142,9 +142,13 @@ impl Listener<'_> {
 
 /// A Unix socket that stands for an address that Cygnet cannot have, so that the rest of the service is kept.
 fn substitute(text: &str) -> Socket {
+    Socket::Unix(substitute_path(text))
+}
+
+pub(crate) fn substitute_path(text: &str) -> String {
     let name: String =
         text.chars().map(|next| if next.is_ascii_alphanumeric() { next } else { '-' }).take(60).collect();
-    Socket::Unix(format!("/run/cygnet/{name}.sock"))
+    format!("/run/cygnet/{name}.sock")
 }
 
 fn division(config: &Config, frontend: usize) -> Division {
@@ -256,12 +260,19 @@ fn sockets(cx: &mut Translation<'_>, line: &Line, text: &str, division: Division
         cx.notes.broken(line.id, format!("Cygnet cannot listen on {what}, so `listen` has a placeholder: write an address with a port there"));
         vec![substitute(text)]
     };
+    let is_server = |server: &Line| server.peek().get(2).is_some_and(|address| address == text);
     let (ip, ports) = match address(text) {
         Address::Ip(ip, ports) => (ip, ports),
         Address::Unix(path) if path.starts_with('/') => return vec![Socket::Unix(path.to_owned())],
         Address::Unix(_) => return unusable(cx, "a relative path"),
         Address::Name(..) => return unusable(cx, "a host name"),
         Address::Other(kind) if kind.starts_with("quic") => return Vec::new(),
+        Address::Other("abns" | "abnsz")
+            if cx.config.sections.iter().flat_map(Section::servers).any(is_server) =>
+        {
+            cx.notes.different(line.id, "a socket in /run/cygnet takes the place of the abstract one");
+            return vec![substitute(text)];
+        }
         Address::Other(kind) => return unusable(cx, &format!("`{kind}@`")),
     };
     let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
@@ -292,7 +303,9 @@ fn sockets(cx: &mut Translation<'_>, line: &Line, text: &str, division: Division
     };
     let families = |range: PortRange| {
         let ipv4 = (is_dual && !has_ipv4(range)).then(|| range.with_ip(Ipv4Addr::UNSPECIFIED.into()));
-        ipv4.into_iter().chain([range]).map(Socket::Inet)
+        let is_both = text.starts_with("localhost:") && cx.files.has_ipv6_localhost();
+        let ipv6 = is_both.then(|| range.with_ip(std::net::Ipv6Addr::LOCALHOST.into()));
+        ipv4.into_iter().chain([range]).chain(ipv6).map(Socket::Inet)
     };
     ranges.into_iter().flat_map(families).collect()
 }

@@ -51,29 +51,22 @@ fn target(cx: &mut Translation<'_>, entry: &Entry<'_>, name: &Pattern, protocol:
     Some(Target { backend, clients })
 }
 
-/// Where the clients without a route go. Cygnet cannot tell those with an unknown name from those without a name or without TLS.
-fn default_target(cx: &mut Translation<'_>, entry: &Entry<'_>) -> Option<Target> {
+/// All routes, and where the remaining clients go, which include those without TLS.
+fn routes_and_default(cx: &mut Translation<'_>, entry: &Entry<'_>) -> (Vec<Route>, Option<Target>) {
     let [named, nameless, plain] =
         [OTHER, NO_NAME, NO_TLS].map(|name| target(cx, entry, &Pattern::Exact(name.to_owned()), OTHER));
-    let source = cx.config.sections[entry.listener.frontend].head.id;
-    let others = [(&nameless, "sends a server name"), (&plain, "speaks TLS")];
-    for (other, property) in others.into_iter().filter(|(other, _)| **other != named) {
-        let cause = format!("Cygnet cannot tell whether a client without a route {property}");
-        match (&named, other) {
-            (None, _) => cx.notes.broken(source, format!("{cause}, so those that do not are refused")),
-            (Some(one), Some(other)) if one.clients == other.clients => {
-                let [one, other] = [one, other].map(|it| cx.config.sections[it.backend].name());
-                cx.notes
-                    .broken(source, format!("{cause}, so those that do not go to {one} instead of {other}"));
-            }
-            (Some(_), _) => {
-                cx.notes
-                    .closed(source, format!("{cause}, so it REFUSES ALL clients that no server name routes"));
-                return None;
-            }
-        }
-    }
-    named
+    let [differs_by_name, differs_by_tls] = [named != nameless, nameless != plain];
+    // A name that is refused needs a route if a later route or the default would take its clients.
+    let named = named.or_else(|| {
+        closed(entry, nameless.as_ref().or(plain.as_ref())).filter(|_| differs_by_name || differs_by_tls)
+    });
+    let nameless = nameless.or_else(|| closed(entry, plain.as_ref()));
+    let mut all = routes(cx, entry, named.as_ref());
+    let origin = Some(cx.config.sections[entry.listener.frontend].head.id);
+    all.extend(named.filter(|_| differs_by_name).map(|target| Route::of("*".to_owned(), target, origin)));
+    let of_all_tls = |target| Route { names: Vec::new(), protocols: Vec::new(), target, origin };
+    all.extend(nameless.filter(|_| differs_by_tls).map(of_all_tls));
+    (all, plain)
 }
 
 /// Returns the services that the entry's routes refer to. `used` has the backends that already have a service.
@@ -97,10 +90,10 @@ pub(super) fn fill<'a>(
         return Vec::new();
     }
     let common = service.clone();
-    let default = default_target(cx, entry);
+    let (routes, default) = routes_and_default(cx, entry);
     let mut added = Vec::new();
     let mut known: Vec<(Target, String)> = Vec::new();
-    for Route { names, protocols, target, origin } in routes(cx, entry, default.as_ref()) {
+    for Route { names, protocols, target, origin } in routes {
         let known_name = known.iter().find(|(other, _)| *other == target).map(|(_, name)| name.clone());
         let name = known_name.or_else(|| chained(cx, entries, &target)).unwrap_or_else(|| {
             let section = &cx.config.sections[target.backend];

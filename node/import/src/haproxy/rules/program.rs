@@ -249,6 +249,15 @@ impl<'a> Builder<'a, '_> {
 
     /// Adds rules whose action is the word at `start`. `allow` and `accept` end this list only.
     fn add_list(&mut self, lines: impl Iterator<Item = &'a Line>, start: usize) {
+        let mut lines: Vec<_> = lines.collect();
+        // At the end of a list, they skip nothing. The page's list goes on with its logins.
+        let is_idle = |line: &mut &Line| {
+            !line.is("stats") && line.peek().get(start).is_some_and(|it| it == "accept" || it == "allow")
+        };
+        while let Some(line) = lines.pop_if(is_idle) {
+            line.ignore_all();
+            self.cx.notes.translated(line.id);
+        }
         for line in lines {
             let condition = condition::read(self.cx, &self.scope, line);
             let (words, _) = condition::split(&line.split_at(start).1);

@@ -144,7 +144,16 @@ fn substitution(format: &str) -> Option<(String, String)> {
 
 /// The same for `reqrep ^([^\ :]*)\ /old/(.*) \1\ /new/\2`, which edits the request line.
 fn of_request_line(regex: &str, replacement: &str) -> Option<(String, String)> {
-    let (method, path) = regex.split_once(") ")?;
-    let replacement = replacement.strip_prefix(r"\1 ")?.replace(r"\2", r"\1").replace(r"\3", r"\2");
+    // The first group may also have the space and the slash after the method.
+    let (method, path, replacement) = match regex.split_once(" /)") {
+        Some((method, rest)) => {
+            (method, format!("/{rest}"), format!("/{}", replacement.strip_prefix(r"\1")?))
+        }
+        None => {
+            let (method, path) = regex.split_once(") ")?;
+            (method, path.to_owned(), replacement.strip_prefix(r"\1 ")?.to_owned())
+        }
+    };
+    let replacement = replacement.replace(r"\2", r"\1").replace(r"\3", r"\2");
     method.starts_with("^([^ ").then(|| (format!("^{path}"), replacement))
 }

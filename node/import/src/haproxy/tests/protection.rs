@@ -165,6 +165,8 @@ fn the_default_of_a_map_takes_no_client_without_a_server_name() {
                 use_backend %[req.ssl_sni,lower,map(/names,rest)]\n\
                 backend shop\n server a 10.0.0.1:443\nbackend rest\n server a 10.0.0.2:443\n";
     let outcome = super::import_with(text, &[("names", b"shop.example.org shop\n")]);
-    assert!(losses(&outcome).contains("sends a server name, so it REFUSES ALL"), "{}", losses(&outcome));
-    assert!(cluster(&outcome).contains("10.0.0.1") && !cluster(&outcome).contains("10.0.0.2"));
+    assert_eq!(losses(&outcome), "");
+    let front = cygnet_config::parse_cluster(cluster(&outcome), "").unwrap().services.remove(0);
+    assert!(front.servers.is_empty());
+    assert_eq!(Vec::from_iter(front.routes.iter().map(|it| it.names.concat())), ["shop.example.org", "*"]);
 }

@@ -266,3 +266,16 @@ fn two_routes_by_domain_to_one_backend_leave_no_expression() {
     );
     assert!(text.contains("**.b.test") && !text.contains("regex"), "{text}");
 }
+
+#[test]
+fn clients_with_and_without_tls_share_a_port() {
+    let outcome = import(
+        "frontend door\n bind :443\n tcp-request inspect-delay 2s\n tcp-request content accept if { req.ssl_hello_type 1 }\n \
+         tcp-request content accept if RDP_COOKIE\n use_backend web if { req.ssl_hello_type 1 }\n default_backend vpn\n\
+         backend vpn\n server a localhost:1194\nbackend web\n server b 10.0.0.1:443\n",
+    );
+    assert_eq!(losses(&outcome), "");
+    let door = cygnet_config::parse_cluster(cluster(&outcome), "").unwrap().services.remove(0);
+    assert!(matches!(&door.routes[..], [all] if all.names.is_empty() && all.service == "web"));
+    assert_eq!(door.servers[0].address.to_string(), "localhost:1194");
+}

@@ -7,6 +7,7 @@ use super::check::set_timing;
 use super::subject::Machine;
 use crate::draft::{Table, Value};
 use crate::keepalived::tree::Statement;
+use crate::report::Notes;
 use crate::syntax::shell::base_name;
 
 pub(super) const RUNS: &str = "[vip.check] runs it as the user cygnet and in the unit's sandbox, so try it without root; a node on \
@@ -63,6 +64,40 @@ pub(super) fn derive(
     check.set("command", Value::list(command), None);
     set_timing(&mut check, script, None);
     Ok(check)
+}
+
+/// One check that runs the commands of all these in turn. It is as patient as the most patient of them.
+pub(super) fn join(mut checks: Vec<Table>, notes: &mut Notes) -> Option<Table> {
+    if checks.len() < 2 {
+        return checks.pop();
+    }
+    let quote = |word: &Value| match word {
+        Value::Text(word) | Value::Secret(word) => format!("'{}'", word.replace('\'', r"'\''")),
+        _ => String::new(),
+    };
+    let line = |check: &Table| match check.get("command") {
+        Some(Value::List(words)) => Some(words.iter().map(quote).collect::<Vec<_>>().join(" ")),
+        _ => None,
+    };
+    let lines: Vec<_> = checks.iter().filter_map(line).collect();
+    debug_assert_eq!(lines.len(), checks.len(), "only commands are joined");
+    let times =
+        |key| checks.iter().filter_map(move |it| humantime::parse_duration(it.get(key)?.as_str()?).ok());
+
+    let mut joined = Table::new(checks.iter().flat_map(|check| check.sources.clone()));
+    joined.set("command", vec!["/bin/sh".into(), "-c".into(), Value::Secret(lines.join(" && "))], None);
+    for key in ["interval", "timeout"] {
+        joined.set(key, times(key).max()?, None);
+    }
+    for key in ["rise", "fall"] {
+        let count =
+            |check: &Table| if let Value::Integer(count) = check.get(key)? { Some(*count) } else { None };
+        joined.set(key, checks.iter().filter_map(count).max()?, None);
+    }
+    for source in &joined.sources {
+        notes.different(*source, "one check runs all scripts of the address in turn, with the highest interval, timeout, `rise` and `fall`");
+    }
+    Some(joined)
 }
 
 /// Such a script would fail once the proxy is gone, restart it, or pass only on the holder.

@@ -11,7 +11,7 @@ mod request;
 mod subject;
 mod syntax;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
 use subject::{Machine, Subject};
@@ -85,47 +85,69 @@ impl Source {
     }
 }
 
-/// Judges the scripts and processes of a node that `owner`, an instance or a sync group, tracks. Returns a `[vip.check]` if one of
-/// them is still needed.
+/// Judges the scripts and processes of a node that the `owners` of one address track: its instance and its sync group. Returns a
+/// `[vip.check]` if any of them is still needed.
 pub(super) fn translate(
-    owner: &Statement,
+    owners: &[&Statement],
     root: &Statement,
     proxies: &Proxies<'_>,
     context: &mut Context,
 ) -> Option<Table> {
-    let mut check = None;
-    for (list, kind) in [("track_script", "vrrp_script"), ("track_process", "vrrp_track_process")] {
-        for entry in owner.entries(list, &mut context.notes) {
-            let Some(script) = root.all(kind).find(|script| script.word(1) == entry.keyword()) else {
-                context.notes.not_needed(entry.directive, "keepalived ignores a name that is not defined");
-                continue;
-            };
-            let is_reversed = script.all("weight").chain([entry]).any(|it| it.words.has("reverse"));
-            let (severity, message) = match judge(script, proxies, context) {
-                Judgement::Check(..) if is_reversed || check.is_some() => (Severity::Lost, LOST),
-                Judgement::Check(table, how) => {
-                    check = Some(table);
-                    (Severity::Different, how)
-                }
-                Judgement::Gone(severity, message) => (severity, message),
-            };
-            context.notes.remark(script.directive, severity, message);
-            // One note for the script is enough in a report of what is lost.
-            let why = if severity == Severity::NotNeeded {
-                message
-            } else if message == command::RUNS {
-                "belongs to a script that [vip.check] runs"
-            } else {
-                "belongs to a script that no longer runs"
-            };
-            script
-                .block
-                .iter()
-                .chain([entry])
-                .for_each(|inner| inner.judge(Severity::NotNeeded, why, &mut context.notes));
+    let mut tracked = Vec::new();
+    for owner in owners {
+        for (list, kind) in [("track_script", "vrrp_script"), ("track_process", "vrrp_track_process")] {
+            for entry in owner.entries(list, &mut context.notes) {
+                let Some(script) = root.all(kind).find(|script| script.word(1) == entry.keyword()) else {
+                    context
+                        .notes
+                        .not_needed(entry.directive, "keepalived ignores a name that is not defined");
+                    continue;
+                };
+                let is_reversed = script.all("weight").chain([entry]).any(|it| it.words.has("reverse"));
+                let judgement = match judge(script, proxies, Form::Any, context) {
+                    Judgement::Check(..) if is_reversed => Judgement::Gone(Severity::Lost, LOST),
+                    judgement => judgement,
+                };
+                tracked.push((entry, script, judgement));
+            }
         }
     }
-    check
+    // An address has one check, so several scripts become one command.
+    let needed = tracked.iter().filter(|(.., judgement)| matches!(judgement, Judgement::Check(..)));
+    let is_joined = needed.map(|(_, script, _)| script.directive).collect::<HashSet<_>>().len() > 1;
+    let mut checks = Vec::new();
+    for (entry, script, mut judgement) in tracked {
+        if is_joined && matches!(judgement, Judgement::Check(..)) {
+            judgement = judge(script, proxies, Form::Command, context);
+        }
+        let (severity, message) = match judgement {
+            Judgement::Check(check, how) => {
+                checks.extend((!checks.contains(&check)).then_some(check));
+                (Severity::Different, how)
+            }
+            Judgement::Gone(severity, message) => (severity, message),
+        };
+        context.notes.remark(script.directive, severity, message);
+        // One note for the script is enough in a report of what is lost.
+        let why = if severity == Severity::NotNeeded {
+            message
+        } else if message == command::RUNS {
+            "belongs to a script that [vip.check] runs"
+        } else {
+            "belongs to a script that no longer runs"
+        };
+        for inner in script.block.iter().chain([entry]) {
+            inner.judge(Severity::NotNeeded, why, &mut context.notes);
+        }
+    }
+    command::join(checks, &mut context.notes)
+}
+
+/// The kind of check that a script may become.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Any,
+    Command,
 }
 
 enum Judgement {
@@ -134,7 +156,7 @@ enum Judgement {
     Gone(Severity, &'static str),
 }
 
-fn judge(script: &Statement, proxies: &Proxies<'_>, context: &mut Context) -> Judgement {
+fn judge(script: &Statement, proxies: &Proxies<'_>, form: Form, context: &mut Context) -> Judgement {
     if let Some(process) = script.all("process").last() {
         return if proxies.are_named_in(process.word(1)) {
             Judgement::Gone(Severity::NotNeeded, REPLACED)
@@ -153,6 +175,7 @@ fn judge(script: &Statement, proxies: &Proxies<'_>, context: &mut Context) -> Ju
         format!("{} {} {}", script.word(1), base_name(program), words.get(1).map_or("", |it| base_name(it)));
     let judgement = match &source {
         Source::Unreadable => return by_name(&names, proxies),
+        _ if form == Form::Command => None,
         Source::Inline(text) => understand(script, text, &[], false, &machine),
         Source::File(text, arguments) => understand(script, text, arguments, true, &machine),
     };

@@ -1,5 +1,6 @@
 //! Follows a variable through `set` and `if`, with which nginx's files combine conditions.
 
+use super::maps::{self, CASES_MAX, Case};
 use super::rewrite::{self, Condition};
 use super::variables::{self, Constants};
 use crate::nginx::catalog;
@@ -26,26 +27,48 @@ impl Branch {
     }
 }
 
-/// The alternatives under which an `if` holds, each as conditions that must all hold. `None` if it has no translation.
+/// Some of the requests for which an `if` holds.
+pub(super) struct Alternative {
+    /// All of them must hold.
+    pub(super) conditions: Vec<Condition>,
+    /// The variable of a map, and its value for these requests.
+    pub(super) case: Option<(String, String)>,
+}
+
+/// The alternatives under which an `if` holds; `None` if it has no translation.
 pub(super) fn alternatives(
     statement: &Statement,
     scope: &Scope<'_>,
     constants: &Constants,
-) -> Option<Vec<Vec<Condition>>> {
+) -> Option<Vec<Alternative>> {
     if let Some(condition) = rewrite::condition(statement, scope, constants) {
-        return Some(vec![vec![condition]]);
+        return Some(vec![Alternative { conditions: vec![condition], case: None }]);
     }
     let (variable, operator, operand) = rewrite::split_condition(statement)?;
     let name = variable.strip_prefix('$')?;
     let is_built_in = matches!(name, "args" | "limit_rate")
         || ["arg_", "http_", "cookie_"].iter().any(|it| name.starts_with(it));
-    if is_built_in || variables::definition(name, scope).is_some() {
-        return None;
-    }
     let mut alternatives = Vec::new();
-    for branch in branches(variable, statement, scope, constants)? {
+    if variables::definition(name, scope).is_some() {
+        let mut skipped = Vec::new();
+        for Case { condition, value } in
+            maps::cases(name, scope, constants).filter(|it| it.len() <= CASES_MAX)?
+        {
+            // Of a value with variables, only its beginning tells that it is not empty.
+            let is_known = !value.contains('$') || (operand.is_empty() && !value.starts_with('$'));
+            if is_known.then(|| rewrite::holds(&value, operator, operand))?? {
+                let conditions = [&skipped[..], &[condition]].concat();
+                alternatives.push(Alternative { conditions, case: Some((name.to_owned(), value)) });
+            } else {
+                skipped.push(condition.negated()?);
+            }
+        }
+        return Some(alternatives);
+    }
+    for branch in branches(variable, statement, scope, constants).filter(|_| !is_built_in)? {
         if rewrite::holds(&branch.value, operator, operand)? {
-            alternatives.push(branch.conditions.into_iter().collect::<Option<_>>()?);
+            let conditions = branch.conditions.into_iter().collect::<Option<_>>()?;
+            alternatives.push(Alternative { conditions, case: None });
         }
     }
     Some(alternatives)
@@ -80,12 +103,10 @@ fn branches(
         } else {
             Condition::Constant(true)
         };
-        let opposite = match &condition {
-            Condition::Constant(false) => continue,
-            Condition::Holds(test) => Some(Condition::Fails(test.clone())),
-            Condition::Fails(test) => Some(Condition::Holds(test.clone())),
-            _ => None,
-        };
+        if matches!(condition, Condition::Constant(false)) {
+            continue;
+        }
+        let opposite = condition.negated();
         let mut skipping =
             if matches!(condition, Condition::Constant(true)) { Vec::new() } else { branches.clone() };
         skipping.iter_mut().for_each(|branch| branch.conditions.push(opposite.clone()));

@@ -183,10 +183,12 @@ impl Conditions {
     pub(super) fn capturing(&self, pattern: &Pattern) -> Option<Self> {
         let mut result = self.clone();
         result.tests.retain(|test| !matches!(test, Test::Path(_)));
-        result.tests.push(Test::Path(PathTest::Regex(pattern.clone())));
+        let mut written = pattern.clone();
+        let mut exact = None;
         for test in self.paths().filter(|test| !test.follows_from(pattern)) {
             match test {
-                PathTest::Exact(_) => result.tests.push(Test::Path(test.clone())),
+                PathTest::Regex(other) if written == *pattern => written = pattern.within(other)?,
+                PathTest::Exact(_) => exact = Some(Test::Path(test.clone())),
                 PathTest::Prefix(prefix) => {
                     let others = Pattern::new(&format!("^{}", patterns::not_beginning_with(prefix)?), false)?;
                     result.exceptions.push(Test::Path(PathTest::Regex(others)));
@@ -194,7 +196,19 @@ impl Conditions {
                 PathTest::Segments(_) | PathTest::Regex(_) => return None,
             }
         }
+        result.tests.push(Test::Path(PathTest::Regex(written)));
+        result.tests.extend(exact);
         result.is_expressible().then_some(result)
+    }
+
+    /// The requests for directories.
+    pub(super) fn directories(&self) -> Option<Self> {
+        let direct = self.and(Test::Path(PathTest::from_regex("/$", false)?))?;
+        if direct.is_expressible() {
+            Some(direct)
+        } else {
+            self.unless([Test::Path(PathTest::from_regex("[^/]$", false)?)])
+        }
     }
 
     /// A pattern that matches all these requests.
@@ -208,7 +222,8 @@ impl Conditions {
         let regexes = self.paths().filter(|test| test.condition().0 == "path_regex").count();
         let mut others = self.tests.iter().filter(|test| !matches!(test, Test::Path(_)));
         let mut kinds = HashSet::new();
-        others.all(|test| kinds.insert(std::mem::discriminant(test)))
+        let name = |test: &Test| if let Test::Header(name, _) = test { name.clone() } else { String::new() };
+        others.all(|test| kinds.insert((std::mem::discriminant(test), name(test))))
             && (regexes < 2 || regexes == 2 && self.negated_prefix().is_some())
     }
 
@@ -228,6 +243,12 @@ impl Conditions {
             match (test, &negated) {
                 (Test::Path(path), Some((prefix, negation))) if path == *prefix => {
                     exceptions.push(("path_regex", vec![negation.into()]));
+                }
+                (Test::Header(name, value), _) => {
+                    let mut headers =
+                        if let Some(Value::Map(all)) = rule.get("header") { all.clone() } else { Vec::new() };
+                    headers.push((name.clone(), value.clone()));
+                    rule.set("header", Value::map(headers), None);
                 }
                 _ => {
                     let (key, values) = test.condition();

@@ -52,6 +52,8 @@ pub(super) struct Program<'a> {
     pub(super) fixed: Option<String>,
     /// The directory of the scripts on the servers, unless it is the location's `root` or `alias`.
     pub(super) remote: Option<String>,
+    /// Whether nginx resolves the links in the path of the directory, as Cygnet does by default.
+    pub(super) resolves_links: bool,
     /// Whether nginx passes on only the scripts that it finds itself.
     pub(super) tests_file: bool,
     pub(super) split: Split,
@@ -77,7 +79,7 @@ impl<'a> Program<'a> {
     pub(super) fn of(route: &Route<'a>, constants: &Constants) -> Result<Self, &'static str> {
         let scope = &route.scope;
         let pass = scope.own().get("fastcgi_pass").ok_or(NO_SCRIPT)?;
-        let (fixed, remote) = script(scope, constants).ok_or(NO_SCRIPT)?;
+        let (fixed, remote) = script(route, constants).ok_or(NO_SCRIPT)?;
         let tested = scope.own().get("try_files").and_then(|it| it.args.peek().first());
         let tested = tested.map(String::as_str).or_else(|| scope.own().named("if").find_map(tested_file));
         if fixed.is_some() && tested.is_some() {
@@ -98,6 +100,7 @@ impl<'a> Program<'a> {
             pass,
             fixed,
             remote,
+            resolves_links: filename(scope).is_some_and(|value| value.contains("realpath_root")),
             tests_file: tested.is_some(),
             split,
             refuses_bare_slash: tested.is_some() && pattern.is_some_and(|it| it.contains("(/.+)")),
@@ -149,6 +152,11 @@ impl<'a> Program<'a> {
         params
     }
 
+    /// The value of `fastcgi.root` for a rule with these `files`. A link in them may lead elsewhere on the pool's machine.
+    pub(super) fn root<'s>(&'s self, files: &'s str) -> Option<&'s str> {
+        self.remote.as_deref().or((!self.resolves_links).then_some(files))
+    }
+
     /// The value of `fastcgi`, unless the defaults suffice.
     pub(super) fn settings(root: Option<&str>, params: BTreeMap<String, Value>) -> Option<Value> {
         let root = root.map(|root| ("root", Value::from(root)));
@@ -174,10 +182,19 @@ pub(super) fn root(scope: &Scope<'_>, constants: &Constants) -> Option<String> {
     Some(root.display().to_string().trim_end_matches('/').to_owned())
 }
 
+fn filename<'a>(scope: &Scope<'a>) -> Option<&'a str> {
+    let value =
+        scope.all(&["fastcgi_param"]).into_iter().rfind(|param| param.arg(0) == "SCRIPT_FILENAME")?.arg(1);
+    value.strip_prefix('$').and_then(|name| variables::assigned(name, scope)).or(Some(value))
+}
+
 /// Reads `SCRIPT_FILENAME` as [`Program::fixed`] and [`Program::remote`].
-fn script(scope: &Scope<'_>, constants: &Constants) -> Option<(Option<String>, Option<String>)> {
-    let param = scope.all(&["fastcgi_param"]).into_iter().rfind(|param| param.arg(0) == "SCRIPT_FILENAME")?;
-    let value = expand(param.arg(1), scope);
+fn script(route: &Route<'_>, constants: &Constants) -> Option<(Option<String>, Option<String>)> {
+    let scope = &route.scope;
+    let mut value = expand(filename(scope)?, scope);
+    if let Some(prefix) = route.groups().and_then(|pattern| pattern.before_rest()) {
+        value = value.replace(&format!("{prefix}$1"), "$uri");
+    }
     if value == "$request_filename" {
         return Some((None, None));
     }
@@ -233,35 +250,5 @@ pub(super) fn tested_file(statement: &Statement) -> Option<&'static str> {
         "(!-f$document_root$fastcgi_script_name)" => Some("$fastcgi_script_name"),
         "(!-f$request_filename)" => Some("$request_filename"),
         _ => None,
-    }
-}
-
-/// An internal redirect to a script, as in the last argument of `try_files`.
-pub(super) struct Fallback<'t> {
-    pub(super) path: &'t str,
-    /// Whether the request's path follows that of the script.
-    pub(super) has_path_info: bool,
-    /// The new query; `None` if the request keeps its own.
-    pub(super) query: Option<&'t str>,
-}
-
-impl<'t> Fallback<'t> {
-    pub(super) fn of(uri: &'t str) -> Option<Self> {
-        const OWN_QUERY: [&str; 5] =
-            ["$is_args$args", "$is_args$query_string", "?$args", "?$query_string", "$request_uri"];
-        let kept =
-            OWN_QUERY.iter().find_map(|end| uri.strip_suffix(end)).filter(|start| !start.contains('?'));
-        let (path, query) = match kept {
-            Some(path) => (path, None),
-            None => uri.split_once('?').map_or((uri, Some("")), |(path, query)| (path, Some(query))),
-        };
-        let has_path_info = uri.ends_with("$request_uri") || path.ends_with("$uri");
-        let path = path.trim_end_matches("$uri");
-        is_literal(path).then_some(Self { path, has_path_info, query })
-    }
-
-    /// The value of `fallback`.
-    pub(super) fn value(&self) -> String {
-        format!("{}{}", self.path, if self.has_path_info { "{path}" } else { "" })
     }
 }

@@ -141,9 +141,13 @@ fn invalid_names(scope: &Scope<'_>, notes: &mut Notes) -> Vec<Edit> {
     patterns.iter().map(|pattern| ((*pattern).to_owned(), REMOVE)).collect()
 }
 
+pub(super) fn is_hop_by_hop(name: &str) -> bool {
+    HOP_BY_HOP.contains(&name.to_ascii_lowercase().replace('_', "-").as_str())
+}
+
 pub(super) fn editable_name<'s>(statement: &'s Statement, notes: &mut Notes) -> Option<&'s str> {
     let name = statement.arg(0);
-    if HOP_BY_HOP.contains(&name.to_ascii_lowercase().replace('_', "-").as_str()) {
+    if is_hop_by_hop(name) {
         notes.not_needed(statement.directive, "Cygnet manages connections and WebSocket upgrades itself");
         return None;
     }

@@ -12,6 +12,7 @@ use super::patterns::{self, PathTest, Pattern};
 use super::search::Paths;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
+use crate::syntax::pcre;
 
 #[derive(Clone, Debug)]
 pub(super) struct Route<'a> {
@@ -22,7 +23,7 @@ pub(super) struct Route<'a> {
     pub(super) kind: Kind<'a>,
 }
 
-impl Route<'_> {
+impl<'a> Route<'a> {
     /// The location's regular expression, unless another one may have replaced its groups.
     pub(super) fn groups(&self) -> Option<Pattern> {
         let (modifier, pattern) = split(self.statement);
@@ -42,6 +43,52 @@ impl Route<'_> {
                     .any_of(&["return", "rewrite", "if"])
                     .iter()
                     .all(|it| self.tests_script(it)))
+    }
+
+    /// The `if`s that can respond to a request which a redirect has led here with one of these paths. `None` if a step may
+    /// depend on that path, or change it.
+    pub(super) fn steps_for(&self, paths: &Paths) -> Option<Vec<&'a Statement>> {
+        let all = self.statement.block.any_of(&["return", "rewrite", "if"]);
+        let mut steps = Vec::new();
+        for step in all.into_iter().filter(|it| self.statement.name != "server" && !self.tests_script(it)) {
+            let words = step.args.peek();
+            let is_by_request = ["$request_method", "$http_", "$host", "$scheme", "$remote_addr"]
+                .iter()
+                .any(|variable| words.concat().trim_start_matches('(').starts_with(variable));
+            let keeps_path = step.block.statements().iter().all(|it| {
+                it.name != "rewrite"
+                    && it.name != "break"
+                    && !it.name.ends_with("_pass")
+                    && !it.args.peek().concat().contains("$uri")
+            });
+            match (&*step.name, words) {
+                ("if", _) if is_by_request && keeps_path => steps.push(step),
+                ("rewrite", [pattern, ..]) => {
+                    let matched = narrow(&Conditions::default(), pattern, false);
+                    matched
+                        .is_none_or(|(when, _)| paths.clone().meeting(&when, "").is_empty())
+                        .then_some(())?;
+                }
+                _ => return None,
+            }
+        }
+        matches!(self.kind, Kind::Literal(_) | Kind::Other).then_some(steps)
+    }
+
+    /// Whether the location refuses all requests.
+    pub(super) fn is_refusal(&self) -> bool {
+        let denies = |it: &&Statement| it.name == "deny" && it.args.peek() == ["all"];
+        match self.scope.own().any_of(&["return", "rewrite", "if"]).first() {
+            _ if self.kind == Kind::Wider => true,
+            Some(step) => {
+                step.name == "return"
+                    && step.args.peek().first().is_some_and(|status| status.starts_with('4'))
+            }
+            None => {
+                self.scope.all(&["allow", "deny"]).first().is_some_and(denies)
+                    && self.scope.get("satisfy").is_none()
+            }
+        }
     }
 
     /// Whether a statement only tests that the location's script exists.
@@ -164,10 +211,10 @@ fn add_final_matches<'a>(routes: &mut Vec<Route<'a>>, scope: &Scope<'a>, when: &
 }
 
 /// Adds a regular expression to conditions, and returns whether the result is exact.
-fn narrow(when: &Conditions, pattern: &str, ignores_case: bool) -> Option<(Conditions, bool)> {
+pub(super) fn narrow(when: &Conditions, pattern: &str, ignores_case: bool) -> Option<(Conditions, bool)> {
     let narrowed = match (PathTest::from_regex(pattern, ignores_case), split_lookahead(pattern, ignores_case))
     {
-        (_, Some((path, exception))) => when.and(prefix(&path))?.unless([Test::Path(exception)])?,
+        (_, Some((wider, exception))) => when.and(Test::Path(wider))?.unless([Test::Path(exception)])?,
         (Some(test), _) => when.and(Test::Path(test))?,
         (None, None) => {
             let wider = when.and(Test::Path(PathTest::wider_than(pattern, ignores_case)))?;
@@ -183,16 +230,22 @@ fn narrow(when: &Conditions, pattern: &str, ignores_case: bool) -> Option<(Condi
     Some((narrowed, is_exact))
 }
 
-/// Reads `^/prefix(?!a|b)` as a prefix with an exception.
-fn split_lookahead(pattern: &str, ignores_case: bool) -> Option<(String, PathTest)> {
-    let (path, rest) = patterns::split_literal(pattern).filter(|(path, _)| !ignores_case || path == "/")?;
-    let excepted =
-        rest.strip_prefix("(?!")?.trim_end_matches('$').trim_end_matches(".*").strip_suffix(')')?;
-    if rest.ends_with(")$") || excepted.contains('(') {
-        return None;
-    }
-    let exception = PathTest::from_regex(&format!("^{}({excepted})", regex::escape(&path)), ignores_case)?;
-    Some((path, exception))
+/// Reads `^/prefix(?!a|b)rest` as the same without the look-ahead, and an exception.
+fn split_lookahead(pattern: &str, ignores_case: bool) -> Option<(PathTest, PathTest)> {
+    pcre::anchored_prefix(pattern)?;
+    let (path, rest) = patterns::split_literal(pattern)?;
+    let tokens = pcre::tokens(rest.strip_prefix("(?!")?);
+    let mut depth = 1;
+    let end = tokens.iter().position(|token| {
+        depth += i32::from(*token == "(") - i32::from(*token == ")");
+        depth == 0
+    })?;
+    let start = PathTest::Prefix(path.clone()).regex();
+    let wider = match &*tokens[end + 1..].concat() {
+        "" | ".*" | ".*$" if path == "/" => PathTest::Prefix(path),
+        rest => PathTest::from_regex(&format!("{start}{rest}"), ignores_case)?,
+    };
+    Some((wider, PathTest::from_regex(&format!("{start}({})", tokens[..end].concat()), ignores_case)?))
 }
 
 fn add_prefixes<'a>(routes: &mut Vec<Route<'a>>, scope: &Scope<'a>, when: &Conditions) {

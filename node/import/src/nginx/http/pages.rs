@@ -40,6 +40,12 @@ pub(super) fn pages<'a>(server: &'a Statement, scope: &Scope<'a>, context: &mut 
             );
             continue;
         }
+        if statuses == ["404"] && scripts::extension(Path::new(uri), true).is_some() && has_fallback(&routes)
+        {
+            let how = "the few requests that get status 404 without reaching the script have Cygnet's text";
+            context.notes.different(statement.directive, how);
+            continue;
+        }
         let statuses: Option<Vec<u16>> =
             statuses.iter().map(|it| it.parse().ok().filter(|it| (400..600).contains(it))).collect();
         let statuses = statuses.ok_or("errors keep their status, and lead to no other location");
@@ -70,6 +76,13 @@ pub(super) fn pages<'a>(server: &'a Statement, scope: &Scope<'a>, context: &mut 
     pages.extend(page(502).filter(|_| page(503).is_none()).map(|path| (503, path)));
     (!pages.is_empty())
         .then(|| Value::map(pages.into_iter().map(|(status, path)| (status.to_string(), path))))
+}
+
+/// Whether the paths that no other location takes go somewhere else if they name no file.
+fn has_fallback(routes: &[Route<'_>]) -> bool {
+    let rest = routes.iter().find(|route| route.when.covers(&Conditions::default()));
+    let last = rest.and_then(|route| route.scope.own().get("try_files")?.args.peek().last());
+    last.is_some_and(|last| !last.starts_with('='))
 }
 
 /// nginx sends a page from its own location, and Cygnet from the one that has failed. Reports what that changes, and
@@ -146,21 +159,29 @@ fn page(statement: &Statement, path: String, context: &mut Context) -> Option<St
     if is_stock {
         return Some(context.draft.file(path.rsplit('/').next().unwrap_or_default(), content));
     }
-    context.draft.step(keep_step(&path));
+    keep(&path, context);
     context.draft.local_files.insert(path.clone());
     Some(path)
 }
 
-/// The step for a file or directory that Cygnet reads where nginx did.
-pub(super) fn keep_step(path: &str) -> String {
-    match ["/home", "/root", "/tmp"].into_iter().find(|hidden| Path::new(path).starts_with(hidden)) {
+/// Adds the step for a file or directory that Cygnet reads where nginx did.
+pub(super) fn keep(path: &str, context: &mut Context) {
+    let is_missing = context.files.are_of_this_machine() && !Path::new(path).exists();
+    let step = match ["/home", "/root", "/tmp"].into_iter().find(|hidden| Path::new(path).starts_with(hidden))
+    {
         Some(hidden) => {
             format!(
                 "Move {path} on each node, and change its path in the result: the systemd unit hides {hidden}."
             )
         }
+        None if is_missing => {
+            format!(
+                "Create {path} on each node, readable for the user cygnet: unlike nginx, Cygnet refuses a missing directory."
+            )
+        }
         None => format!("Keep {path} on each node, readable for the user cygnet."),
-    }
+    };
+    context.draft.step(step);
 }
 
 /// Whether a location only holds an `error_page` that comes with nginx.

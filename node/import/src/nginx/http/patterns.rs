@@ -29,6 +29,24 @@ impl Pattern {
         (1..self.0.captures_len().min(10)).contains(&number).then(|| format!("{{{number}}}"))
     }
 
+    /// If this pattern only captures the path after its first slash: one that does the same for the paths of `other`.
+    pub(super) fn within(&self, other: &Self) -> Option<Self> {
+        let (flag, text) =
+            other.0.as_str().strip_prefix("(?i)").map_or(("", other.0.as_str()), |it| ("(?i)", it));
+        let rest = match text.strip_prefix("^/") {
+            Some(rest) if pcre::anchored_prefix(text)?.starts_with('/') => format!("(?:{rest})"),
+            _ => pcre::anchored_prefix(&format!("^{text}"))?.starts_with('.').then(|| format!(".*{text}"))?,
+        };
+        (self.0.as_str() == "^/(.*)").then(|| Self::new(&format!("{flag}^/({rest}.*)"), false))?
+    }
+
+    /// The text before the first group, if that group has all the rest of the path.
+    pub(super) fn before_rest(&self) -> Option<String> {
+        let (prefix, rest) = split_literal(self.0.as_str())?;
+        let inner = rest.strip_prefix('(')?.strip_suffix(")$")?;
+        (!inner.starts_with('?') && !inner.contains(')')).then_some(prefix)
+    }
+
     /// The text with which all matching paths begin.
     fn prefix(&self) -> Option<String> {
         pcre::anchored_prefix(self.0.as_str())
@@ -55,13 +73,7 @@ impl PathTest {
     /// Translates a regular expression, into a simpler test if there is one. Returns `None` if Cygnet lacks its syntax.
     pub(super) fn from_regex(pattern: &str, ignores_case: bool) -> Option<Self> {
         let simple = match split_literal(pattern) {
-            _ if matches!(
-                pattern,
-                "" | "^" | "/" | ".*" | "(.*)" | "(.*)$" | "^.*" | "^.*$" | "^(.*)" | "^(.*)$"
-            ) =>
-            {
-                return Some(Self::Prefix("/".to_owned()));
-            }
+            _ if Self::takes_all(pattern) => return Some(Self::Prefix("/".to_owned())),
             Some((path, "$")) => Some(Self::Exact(path)),
             Some((path, "" | ".*" | ".*$" | "(.*)" | "(.*)$")) => Some(Self::Prefix(path)),
             _ => None,
@@ -70,6 +82,13 @@ impl PathTest {
             let pattern = pcre::expand_lookahead(pattern).unwrap_or_else(|| pattern.to_owned());
             Pattern::new(&pattern, ignores_case).map(Self::Regex)
         })
+    }
+
+    /// Whether a regular expression matches every path.
+    pub(super) fn takes_all(pattern: &str) -> bool {
+        let inner = pattern.trim_start_matches('^');
+        let inner = inner.strip_suffix('$').filter(|it| it.contains(['*', '+'])).unwrap_or(inner);
+        matches!(inner, "" | "." | "/" | ".*" | ".+" | "(.*)" | "(.+)" | "(/.*)" | "/.*" | "/(.*)" | "/?(.*)")
     }
 
     /// A test that matches at least the paths of a regular expression that has no translation.
@@ -128,7 +147,7 @@ impl PathTest {
 
     /// Whether this test holds for all paths that a pattern matches. When in doubt, it does not.
     pub(super) fn follows_from(&self, pattern: &Pattern) -> bool {
-        matches!(self, Self::Regex(own) if own == pattern)
+        self.regex() == pattern.0.as_str()
             || pattern.prefix().is_some_and(|it| Self::Prefix(it).implies(self))
     }
 

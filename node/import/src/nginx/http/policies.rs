@@ -35,8 +35,8 @@ pub(super) enum Kind {
     Response,
     /// The headers of one file, whichever rule sends it.
     File,
-    /// The refusal of scripts that a rule would run as an index. Without a policy, that rule refuses all requests.
-    Script,
+    /// The refusal of files that a rule would send or run as an index. Without a policy, that rule refuses all requests.
+    Index,
 }
 
 /// Equal directives in two locations are one effect.
@@ -144,7 +144,7 @@ impl Effect {
             Kind::Clients | Kind::Passwords => None,
             Kind::Rate { .. } if self.follows_other_rewrite(rules) => None,
             Kind::Rate { .. } | Kind::Response => everywhere().or_else(|| self.rule_by_rule(rules)),
-            Kind::File | Kind::Script => Some(vec![Table::default()]),
+            Kind::File | Kind::Index => Some(vec![Table::default()]),
         }
     }
 
@@ -164,7 +164,7 @@ impl Effect {
             Kind::Response | Kind::File => {
                 lose("no policy can select these requests, so they lack the header");
             }
-            Kind::Script => {
+            Kind::Index => {
                 notes.closed(
                     self.sources[0],
                     "the site has too many policies, so the locations with an index get status 403",

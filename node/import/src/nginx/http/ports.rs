@@ -4,7 +4,6 @@ use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
-use cygnet_config::compile_regex;
 use cygnet_config::model::Endpoint;
 
 use crate::context::Context;
@@ -12,7 +11,6 @@ use crate::nginx::scope::Scope;
 use crate::nginx::tree::{Block, Statement};
 use crate::nginx::{catalog, listen, values};
 use crate::report::{Directive, Notes};
-use crate::syntax::pcre;
 
 #[derive(Clone, Debug)]
 pub(super) struct Server<'a> {
@@ -246,17 +244,14 @@ fn assign_names(port: &mut Port<'_>, notes: &mut Notes) {
 
 /// A regular expression for at least the values of `Host` that a wildcard or pattern in `server_name` matches.
 fn other_hosts(name: &str) -> Option<String> {
-    const END: &str = r"\.?(:[0-9]*)?$";
-    let regex = if let Some(pattern) = name.strip_prefix('~') {
-        let tokens = pcre::tokens(pattern).into_iter().map(|token| if token == "$" { END } else { token });
-        let is_valid = |regex: &String| pcre::is_portable(regex) && compile_regex(regex, true).is_ok();
-        Some(tokens.collect::<String>()).filter(is_valid).unwrap_or_default()
+    let pattern = if let Some(pattern) = name.strip_prefix('~') {
+        pattern.to_owned()
     } else if let Some(domain) = name.strip_prefix("*.").or(name.strip_prefix('.')) {
-        format!(r"\.{}{END}", regex::escape(domain))
+        format!(r"\.{}$", regex::escape(domain))
     } else if let Some(start) = name.strip_suffix('*') {
         format!("^{}", regex::escape(start))
     } else {
         name.starts_with('$').then(String::new)?
     };
-    Some(format!("(?i){regex}"))
+    Some(super::rewrite::host_regex(&pattern).unwrap_or_else(|| "(?i)".to_owned()))
 }

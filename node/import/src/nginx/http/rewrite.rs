@@ -55,6 +55,18 @@ pub(super) enum Condition {
     File(String),
 }
 
+impl Condition {
+    /// `None` if the opposite has no translation.
+    pub(super) fn negated(&self) -> Option<Self> {
+        match self {
+            Self::Constant(holds) => Some(Self::Constant(!holds)),
+            Self::Holds(test) => Some(Self::Fails(test.clone())),
+            Self::Fails(test) => Some(Self::Holds(test.clone())),
+            Self::OtherMethods(_) | Self::File(_) => None,
+        }
+    }
+}
+
 /// The variable, operator and operand of an `if`. A test for a file has no variable.
 pub(super) fn split_condition(statement: &Statement) -> Option<(&str, &str, &str)> {
     let mut words: Vec<&str> = statement.args.words_from(0).iter().map(String::as_str).collect();
@@ -96,7 +108,16 @@ pub(super) fn condition(
     if scope.own().named("set").any(is_set_later) {
         return None;
     }
-    let (variable, is_negated) = (variable.strip_prefix('$')?, operator.starts_with('!'));
+    compare((variable.strip_prefix('$')?, operator, operand), scope, constants)
+}
+
+/// The condition for a comparison of a variable.
+pub(super) fn compare(
+    (variable, operator, operand): (&str, &str, &str),
+    scope: &Scope<'_>,
+    constants: &Constants,
+) -> Option<Condition> {
+    let is_negated = operator.starts_with('!');
     if let Some(value) = constants.value(variable, scope) {
         return holds(&value, operator, operand).map(Condition::Constant);
     }
@@ -116,6 +137,7 @@ pub(super) fn condition(
             Some(values::host_names(operand))
                 .filter(|names| *names == [operand] && !operand.contains('*'))?,
         ),
+        ("host", "~" | "~*") => Test::header_matches("host", host_regex(operand)?),
         ("uri", "=") => Test::Path(PathTest::Exact(operand.to_owned())),
         ("uri", "~" | "~*") => Test::Path(PathTest::from_regex(operand, operator == "~*")?),
         ("remote_addr", "=") if constants.trusts_proxies || scope.get("set_real_ip_from").is_none() => {
@@ -138,6 +160,14 @@ pub(super) fn condition(
         _ => return header_or_parameter(variable, (operator, is_negated), operand),
     };
     Some(if is_negated { Condition::Fails(test) } else { Condition::Holds(test) })
+}
+
+/// A regular expression for the values of `Host` whose name matches a pattern.
+pub(super) fn host_regex(pattern: &str) -> Option<String> {
+    let tokens =
+        pcre::tokens(pattern).into_iter().map(|token| if token == "$" { r"\.?(:[0-9]*)?$" } else { token });
+    let regex = format!("(?i){}", tokens.collect::<String>());
+    (pcre::is_portable(&regex) && cygnet_config::compile_regex(&regex, true).is_ok()).then_some(regex)
 }
 
 fn file(path: &str, scope: &Scope<'_>, constants: &Constants) -> Option<Condition> {

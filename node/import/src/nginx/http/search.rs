@@ -54,6 +54,11 @@ impl Paths {
         self.with(when, suffix, true)
     }
 
+    /// The paths that do not meet the conditions.
+    pub(super) fn missing(self, when: &Conditions) -> Self {
+        self.with(when, "", false)
+    }
+
     /// The paths for which nginx selects `route` among `routes`, once `suffix` is appended.
     pub(super) fn routed_to(self, route: &Route<'_>, routes: &[Route<'_>], suffix: &str) -> Self {
         let is_same =

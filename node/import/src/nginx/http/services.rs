@@ -14,7 +14,7 @@ use super::rules::{Action, Rule};
 use super::survey::Survey;
 use super::tables::Frontend;
 use super::variables::Constants;
-use super::{limits, missing_host, pages, phases, real_ip};
+use super::{downloads, limits, missing_host, pages, phases, real_ip};
 use crate::context::Context;
 use crate::draft::Table;
 use crate::draft::names::DEFAULT_SITE;
@@ -131,6 +131,7 @@ fn site_rules<'a>(
         port: port.number(),
         server_name: server_name.trim_start_matches('.').to_owned(),
         trusts_proxies: real_ip::proxies(port, server).is_some(),
+        cases: Vec::new(),
     };
     let (mut rules, when) = if names.iter().any(|name| name == DEFAULT_SITE) {
         (misdirected(port), Conditions::default())
@@ -144,6 +145,12 @@ fn site_rules<'a>(
         && let Some(http) = settings.table_mut("http")
     {
         http.set("rate_status", status, None);
+    }
+    if own.iter().any(|rule| rule.action.pool.is_some())
+        && let Some(directories) = downloads::of(server.statement, &server.scope, &constants, context)
+        && let Some(http) = settings.table_mut("http")
+    {
+        http.set("downloads", directories, None);
     }
     let policies = policies::extract(&mut own, &mut context.notes);
     // Only the default server gets the requests without `Host`.

@@ -1,6 +1,6 @@
 //! Looks into the directories of `root` and `alias` for what Cygnet would serve differently.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ffi::OsStr;
 use std::fs;
 use std::path::{Component, Path, PathBuf};
@@ -24,8 +24,8 @@ pub(super) struct Tree {
     /// The files and directories whose name begins with a dot.
     pub(super) hidden: Vec<String>,
     pub(super) scripts: Vec<String>,
-    /// The other directories into which links lead.
-    pub(super) link_targets: Vec<PathBuf>,
+    /// The other directories into which links lead: where each is now, and a name that leads there after a deployment too.
+    pub(super) link_targets: BTreeSet<(PathBuf, PathBuf)>,
     /// False if the directory is missing, or a part of it is unreadable or beyond the limits.
     pub(super) is_complete: bool,
 }
@@ -45,7 +45,7 @@ impl Survey {
             let Some(root) = without_links(Path::new(directory), files) else { return Rc::default() };
             let budget = TREE_ENTRIES_MAX.min(ENTRIES_MAX - self.entries);
             let tree = Tree { is_complete: true, ..Tree::default() };
-            let mut walk = Walk { files, root, tree, visited: HashSet::new(), budget };
+            let mut walk = Walk { files, directory, root, tree, visited: HashSet::new(), budget };
             walk.run(start);
             self.entries += budget - walk.budget;
             Rc::new(walk.tree)
@@ -57,6 +57,8 @@ impl Survey {
 /// All its paths are those of nginx's machine.
 struct Walk<'w> {
     files: &'w Files,
+    /// The directory as the configuration names it, and without its links.
+    directory: &'w str,
     root: PathBuf,
     tree: Tree,
     visited: HashSet<PathBuf>,
@@ -66,8 +68,10 @@ struct Walk<'w> {
 impl Walk<'_> {
     fn run(&mut self, start: &str) {
         let mut location = Some(self.root.clone());
+        let mut path = String::new();
         for name in start.split('/').filter(|name| !name.is_empty()) {
-            location = location.and_then(|parent| self.follow(&parent.join(name)));
+            path.extend(["/", name]);
+            location = location.and_then(|parent| self.follow(&parent.join(name), &path));
         }
         let mut pending = Vec::from_iter(location.map(|location| (start.to_owned(), location)));
         while let Some((path, location)) = pending.pop() {
@@ -79,7 +83,7 @@ impl Walk<'_> {
                     if is_hidden(&name) {
                         self.tree.hidden.push(below);
                     } else {
-                        pending.extend(self.follow(&location.join(name)).map(|it| (below, it)));
+                        pending.extend(self.follow(&location.join(name), &below).map(|it| (below, it)));
                     }
                 }
             }
@@ -110,30 +114,47 @@ impl Walk<'_> {
         }
     }
 
-    /// Where an entry really is, if it exists. Its directory has no link in its path.
-    fn follow(&mut self, entry: &Path) -> Option<PathBuf> {
+    /// Where an entry really is, if it exists. Its directory has no link in its path. `path` is that below the root.
+    fn follow(&mut self, entry: &Path, path: &str) -> Option<PathBuf> {
         let here = local(entry, self.files);
         let Ok(named) = fs::read_link(&here) else { return here.exists().then(|| entry.to_owned()) };
         let real = without_links(entry, self.files)?;
         if real.starts_with(&self.root) {
             return Some(real);
         }
-        // The name in the link may lead through a link of its own, which the next deployment switches.
-        let is_plain = named.is_absolute() && named.components().all(|part| part != Component::ParentDir);
-        let target = match local(&real, self.files).is_dir() {
-            true if is_plain => named.components().collect(),
-            true => real.clone(),
-            false => real.parent()?.to_owned(),
+        // A node resolves these names for each request. So a link to a directory stands for wherever it will lead.
+        let target = if local(&real, self.files).is_dir() {
+            (real.clone(), PathBuf::from(format!("{}{path}", self.directory.trim_end_matches('/'))))
+        } else {
+            (real.parent()?.to_owned(), self.lasting_name(entry, &named, real.parent()?)?)
         };
-        if !self.tree.link_targets.contains(&target) {
-            self.tree.link_targets.push(target);
-        }
+        self.tree.link_targets.insert(target);
         // Without this, a link to `/` would have the whole machine examined.
         (!self.root.starts_with(&real)).then_some(real)
     }
+
+    /// A name for the directory of a linked file, through the links that a deployment switches: those in the text of `link`,
+    /// and those in the root.
+    fn lasting_name(&self, link: &Path, text: &Path, real: &Path) -> Option<PathBuf> {
+        let mut named = link.parent()?.to_owned();
+        for part in text.parent()?.components() {
+            if part == Component::ParentDir {
+                named.pop();
+            } else {
+                named.push(part);
+            }
+        }
+        if without_links(&named, self.files).as_deref() != Some(real) {
+            real.clone_into(&mut named);
+        }
+        Path::new(self.directory).ancestors().find_map(|ancestor| {
+            let below = named.strip_prefix(without_links(ancestor, self.files)?).ok()?;
+            Some(ancestor.join(below).components().collect())
+        })
+    }
 }
 
-fn is_hidden(name: &str) -> bool {
+pub(super) fn is_hidden(name: &str) -> bool {
     name.starts_with('.') && name != ".well-known"
 }
 

@@ -14,9 +14,17 @@ pub(super) struct Constants {
     pub(super) server_name: String,
     /// Whether `set_real_ip_from` has become `trusted_proxies`.
     pub(super) trusts_proxies: bool,
+    /// The variables of the maps whose case is being translated, with their values.
+    pub(super) cases: Vec<(String, String)>,
 }
 
 impl Constants {
+    /// The text that a variable stands for, which may have further variables.
+    fn assigned<'s>(&'s self, name: &str, scope: &Scope<'s>) -> Option<&'s str> {
+        let case = self.cases.iter().find(|(known, _)| known == name);
+        case.map(|(_, value)| value.as_str()).or_else(|| assigned(name, scope))
+    }
+
     pub(super) fn value(&self, name: &str, scope: &Scope<'_>) -> Option<String> {
         let by_tls = |with: &str, without: &str| Some(if self.is_tls { with } else { without }.to_owned());
         match name {
@@ -27,7 +35,7 @@ impl Constants {
             "ssl_client_verify" if scope.get("ssl_verify_client")?.arg(0) == "on" => by_tls("SUCCESS", ""),
             // Cygnet accepts no early data.
             "ssl_early_data" => Some(String::new()),
-            _ => assigned(name, scope).filter(|value| !value.contains('$')).map(str::to_owned),
+            _ => self.assigned(name, scope).filter(|value| !value.contains('$')).map(str::to_owned),
         }
     }
 
@@ -44,7 +52,7 @@ impl Constants {
         groups: Option<&Pattern>,
     ) -> Option<String> {
         // A variable may stand for others, but the groups and the path can have changed since it was set.
-        let text = substitute(text, str::to_owned, |name| match assigned(name, scope) {
+        let text = substitute(text, str::to_owned, |name| match self.assigned(name, scope) {
             Some(value) if groups.is_none() && !value.contains("$uri") => {
                 substitute(value, str::to_owned, |inner| Some(format!("${{{inner}}}")))
             }

@@ -115,3 +115,125 @@ fn a_look_ahead_that_no_path_reaches_is_no_loss() {
         1
     );
 }
+
+/// The text of the result for a server whose scripts all run, which must have no loss.
+#[track_caller]
+fn without_loss(http: &str, directives: &str) -> String {
+    let index = if directives.starts_with("index a.html") { "" } else { "index index.php;" };
+    let directives = directives.replace("RUN", RUN);
+    let scripts = if directives.contains("fastcgi_pass") {
+        String::new()
+    } else {
+        format!(r"location ~ \.php$ {{ {RUN} }}")
+    };
+    let (outcome, _) = import(&format!("{http} server {{ root /www; {index} {directives} {scripts} }}"));
+    assert_eq!(losses(&outcome), [""; 0], "{directives}");
+    outcome.text("cluster.toml").unwrap().to_owned()
+}
+
+#[test]
+fn each_spelling_of_a_front_controller_becomes_a_fallback() {
+    for (directives, fallback) in [
+        ("location / { if (!-e $request_filename) { rewrite ^ /index.php last; } }", "/index.php"),
+        ("if (!-f $request_filename) { rewrite ^(.*)$ /index.php?s=$1 last; break; }", "/index.php?s={path}"),
+        ("location / { if (-f $request_filename) { break; } rewrite ^/(.*) /a.php?u=$1 last; }", "/a.php?u={1}"),
+        (
+            "location / { if (!-f $request_filename) { set $a 1$a; } if (!-d $request_filename) { set $a 2$a; }
+             if ($a = 21) { rewrite ^/(.*)$ /index.php last; } }",
+            "/index.php",
+        ),
+        ("error_page 404 = /index.php;", "/index.php?"),
+        ("location / { try_files $uri $uri/ /index.php?q=$uri&$args; }", "/index.php?q={path}"),
+        ("location / { try_files $uri @a; } location @a { rewrite ^/(.*) /a.php?t=$1&$args; }", "/a.php?t={1}"),
+        (r"location ~ \.png$ { try_files $uri @a; } location @a { rewrite ^/(.*) /a.php?t=$1?; }", "/a.php?t={1}?"),
+    ] {
+        let text = without_loss("", directives);
+        assert!(text.contains(&format!("fallback = \"{fallback}\"")), "{directives}\n{text}");
+    }
+    assert!(without_loss("", "location / { try_files $uri $uri.php?$args; }").contains("\"{path}.php\""));
+}
+
+#[test]
+fn a_test_for_the_file_stays_before_the_access_rules_of_its_location() {
+    let (_, lost) = site(
+        r"location / { deny 10.0.0.1; if (!-e $request_filename) { rewrite ^/a /index.php last; } }
+          location ~ \.php$ { RUN }",
+    );
+    assert!(lost.starts_with("if"), "{lost}");
+}
+
+#[test]
+fn a_rewrite_of_missing_files_without_a_translation_leaves_the_files_and_the_other_routes() {
+    let (site, lost) = site(
+        r"if (!-e $request_filename) { rewrite ^(/[^/]+)?(/wp-.*) $2 last; }
+          location / { try_files $uri $uri/ /index.php?$args; } location ~ \.php$ { RUN }",
+    );
+    assert!(lost.starts_with("if"), "{lost}");
+    assert!(site.rules.iter().all(|rule| !matches!(rule.respond, Some(403 | 501))));
+    assert!(site.rules.last().unwrap().fallback_script().is_some());
+}
+
+#[test]
+fn steps_beside_fastcgi_pass_hold_for_the_fallback_too() {
+    let front = "location / { try_files $uri /index.php$request_uri; }";
+    let preflight = without_loss(
+        "",
+        &format!(r"{front} location ~ \.php(/|$) {{ if ($request_method = OPTIONS) {{ return 204; }} RUN }}"),
+    );
+    assert_eq!(preflight.matches("respond = 204").count(), 2, "{preflight}");
+    without_loss(
+        "",
+        &format!(r"{front} location ~ \.php(/|$) {{ rewrite ^/(?!index|dav) /index.php$request_uri; RUN }}"),
+    );
+
+    let (_, lost) = site(&format!(r"{front} location ~ \.php(/|$) {{ if ($http_x) {{ return 403; }} RUN }}"));
+    assert!(lost.contains("also applies to the files"), "{lost}");
+}
+
+#[test]
+fn a_pool_gets_the_root_as_written_unless_nginx_resolves_it() {
+    let root = |variable: &str, script: &str| {
+        let (site, _) =
+            site(&format!(r"location ~ \.php$ {{ fastcgi_param SCRIPT_FILENAME {variable}{script}; PASS }}"));
+        site.rules.iter().find(|rule| rule.runs_scripts()).unwrap().fastcgi.root.clone()
+    };
+    for script in ["$fastcgi_script_name", "/index.php"] {
+        assert_eq!(root("$document_root", script), Some("/www".into()));
+        assert_eq!(root("$realpath_root", script), None);
+    }
+}
+
+#[test]
+fn a_parameter_can_depend_on_a_header() {
+    let map = "map $http_x_forwarded_proto $tls { default off; https on; }";
+    let text = without_loss(
+        map,
+        r"location ~ \.php$ { fastcgi_param HTTPS $tls; fastcgi_param A $proxy_add_x_forwarded_for; RUN }",
+    );
+    for part in ["\"on\"", "\"off\"", "\"{client}\"", "\"{header.x-forwarded-for}, {client}\""] {
+        assert!(text.contains(part), "no {part} in\n{text}");
+    }
+}
+
+#[test]
+fn usual_recipes_lose_nothing() {
+    without_loss("", r"rewrite ^/map\.xml$ /index.php?map=xml last;");
+    without_loss(
+        "",
+        r"error_page 404 /index.php; location / { try_files $uri $uri/ /index.php?$args; } location ~ ^/index\.php(/|$) { RUN }",
+    );
+    without_loss("", r"location ~ \.php$ { try_files $uri = 404; RUN }");
+    without_loss(
+        "",
+        r"index a.html; location ~ ^/api/(.+\.php)$ { fastcgi_param SCRIPT_FILENAME /srv/api/$1; fastcgi_pass a:1; }",
+    );
+    without_loss(
+        "",
+        r"index a.html; location ~ ^/db/(.+\.php)$ { alias /srv/a/$1; fastcgi_param SCRIPT_FILENAME $request_filename; fastcgi_pass a:1; }",
+    );
+    let some_scripts = r"location / { try_files $uri $uri/ /index.php$request_uri; }
+        location ~ \.php(/|$) { rewrite ^/(?!index|updater/.+) /index.php$request_uri; RUN }";
+    assert!(without_loss("", some_scripts).contains(r#"scripts = ["/index.php", "/updater/index.php"]"#));
+    let guard = r"index index.html; location ~* /uploads/.*\.(html|php)$ { return 403; }";
+    assert!(without_loss("", guard).contains("path_ends = \"/index.html\""));
+}

@@ -48,7 +48,7 @@ fn links_that_leave_the_root_are_found_and_followed() {
         "/www/inner>.",
         "/www/loop>loop",
     ];
-    expect(&files, "", r#"link_targets = ["/other", "/shared/assets", "/single"]"#);
+    expect(&files, "", r#"link_targets = ["/www/assets/more", "/www/assets", "/single"]"#);
     assert!(import(&files, "disable_symlinks on;").1.rules[0].link_targets.is_empty());
     assert!(losses(&import(&["/www/all>/"], "").0)[0].contains("the links into / count as missing"));
 }
@@ -85,7 +85,11 @@ fn an_index_that_another_location_guards_is_not_served() {
     for guard in ["= /a/secret.htm", r"~ \.htm$"] {
         let (outcome, site) =
             import(&["/www/a/secret.htm"], &format!("index secret.htm; location {guard} {{ deny all; }}"));
-        assert!(site.rules.iter().flat_map(|rule| &rule.try_files).all(|name| name.suffix() == Some("")));
+        assert!(matches!(&site.policies[..], [only] if only.deny), "{guard}");
+        assert_eq!(losses(&outcome), [""; 0]);
+        let login = format!("index secret.htm; location {guard} {{ allow 10.0.0.1; deny all; }}");
+        let (outcome, site) = import(&["/www/a/secret.htm"], &login);
+        assert!(site.rules.last().unwrap().try_files.iter().all(|name| name.suffix() == Some("")));
         assert!(losses(&outcome)[0].starts_with("index"), "{guard}");
     }
 }
@@ -132,5 +136,40 @@ fn an_error_page_is_compared_with_the_locations_that_can_fail() {
 fn the_dot_files_of_apache_and_git_are_no_loss_and_hide_none() {
     let lost = |files: &[&str]| losses(&import(files, "").0).concat();
     assert_eq!(lost(&["/www/.htaccess", "/www/a/.gitignore"]), "");
-    assert!(lost(&["/www/.htaccess", "/www/a/.theme/b.css"]).contains("/www/a/.theme"));
+    assert!(lost(&["/www/.htaccess", "/www/a/.env"]).contains("/www/a/.env"));
+    expect(&["/www/.htaccess", "/www/a/.theme/b.css"], "", r#"dot_files = [".theme"]"#);
+}
+
+#[test]
+fn link_targets_name_no_release() {
+    let files = [
+        "/app/now>v1",
+        "/app/v1/public/ui>../ui",
+        "/app/v1/ui/a.css",
+        "/app/v1/public/b.css>/app/v1/x/b.css",
+        "/app/v1/x/b.css",
+    ];
+    expect(
+        &files,
+        "location / { root /app/now/public; }",
+        r#"link_targets = ["/app/now/public/ui", "/app/now/x"]"#,
+    );
+}
+
+#[test]
+fn listings_downloads_and_groups_are_translated() {
+    expect(&[], "autoindex on;", "listing = true");
+    expect(
+        &[],
+        "location ~ ^/m/(.+)$ { try_files /a/$1 /b/$1 =404; }",
+        r#"try_files = ["/a/{1}", "/b/{1}"]"#,
+    );
+    let proxy = "location / { proxy_pass http://10.0.0.1; }";
+    expect(
+        &["/data/a"],
+        &format!("{proxy} location /p/ {{ internal; alias /data/; }}"),
+        r#""/p/" = "/data""#,
+    );
+    let guarded = format!("{proxy} location /p/ {{ internal; deny 10.0.0.1; alias /data/; }}");
+    assert!(losses(&import(&["/data/a"], &guarded).0)[0].starts_with("internal"));
 }

@@ -48,6 +48,42 @@ fn a_request_without_host_does_not_escape_a_test_for_the_name_of_its_server() {
 }
 
 #[test]
+fn a_pattern_for_the_host_selects_only_those_hosts() {
+    let (outcome, rules) = rules(r"if ($host ~ ^[^.]+\.a\.test$) { return 301 https://$host$request_uri; }");
+    assert_eq!(losses(&outcome), [""; 0]);
+    assert!(rules[0].redirect.is_some() && !rules[0].when.header.is_empty());
+}
+
+#[test]
+fn an_if_without_a_translation_refuses_only_what_its_rewrites_match() {
+    let (_, rules) = rules("if ($msec) { rewrite ^/a/ /b last; }");
+    assert!(rules.iter().all(|rule| rule.respond != Some(403) || rule.when.has_path()));
+}
+
+#[test]
+fn an_if_that_adds_headers_gets_a_rule_of_its_own() {
+    let (outcome, cluster) = import(
+        "server { location / { if ($request_method = GET) { add_header A 1; } proxy_pass http://10.0.0.2; } }",
+    );
+    assert_eq!(losses(&outcome), [""; 0]);
+    let rule = &cluster.services[0].rules[0];
+    assert_eq!(rule.when.method, ["GET"]);
+    assert_eq!(rule.response_headers.len(), 1);
+}
+
+#[test]
+fn a_server_on_loopback_can_be_the_server_of_another() {
+    for host in ["127.0.0.1", "localhost"] {
+        let (outcome, _) = import(&format!(
+            "server {{ location / {{ proxy_pass http://{host}:8001; }} }}
+             server {{ listen 127.0.0.1:8001; location / {{ proxy_pass http://10.0.0.1; }} }}"
+        ));
+        assert_eq!(losses(&outcome), [""; 0]);
+        assert!(outcome.text("cluster.toml").unwrap().contains("servers = [\"127.0.0.1:8001\"]"));
+    }
+}
+
+#[test]
 fn the_error_page_of_a_location_is_reported_as_lost() {
     let (outcome, _) =
         rules("location /a { error_page 502 = @b; proxy_pass http://10.0.0.2; } location @b { return 204; }");

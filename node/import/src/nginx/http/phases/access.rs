@@ -11,7 +11,7 @@ use crate::nginx::http::patterns::PathTest;
 use crate::nginx::http::policies::{Effect, Kind};
 use crate::nginx::http::proxy::PASSES;
 use crate::nginx::http::rules::{self, Action};
-use crate::nginx::http::{limits, responses};
+use crate::nginx::http::{limits, maps, responses};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::protection::FORBIDDEN;
@@ -33,6 +33,9 @@ impl<'a> Writer<'_, 'a> {
         if rules::is_hidden(&self.rules, when) {
             return;
         }
+        if self.serve_cases(when, route, rewritten).is_some() {
+            return;
+        }
         for restriction in access::lost_restrictions(scope) {
             self.refuse(when, FORBIDDEN, restriction, "Cygnet cannot apply this restriction");
         }
@@ -51,6 +54,31 @@ impl<'a> Writer<'_, 'a> {
         }
     }
 
+    /// Translates a location once for each case of a map that it uses; `None` if there is none, or no rule can select a case.
+    fn serve_cases(
+        &mut self,
+        when: &Conditions,
+        route: &Route<'a>,
+        rewritten: Option<&NewPath>,
+    ) -> Option<()> {
+        let (name, cases, user) = maps::needed(route, self.routes, rewritten.is_some(), self.constants)?;
+        let cases: Vec<_> = cases
+            .into_iter()
+            .filter_map(|it| Some((self.narrow(user, it.condition, when)?, it.value)))
+            .collect();
+        cases.iter().all(|(when, _)| when.is_expressible()).then_some(())?;
+        for (when, value) in cases {
+            self.in_case((&name, &value), |writer| writer.serve(&when, route, rewritten));
+        }
+        Some(())
+    }
+
+    /// The realm and the password file, unless the location needs no password.
+    fn passwords(&self, scope: &Scope<'a>) -> Option<(&'a Statement, &'a Statement)> {
+        let is_on = |realm: &&Statement| self.constants.text(realm.arg(0), scope).as_deref() != Some("off");
+        scope.get("auth_basic").filter(is_on).zip(scope.get("auth_basic_user_file"))
+    }
+
     /// Translates the access rules of `scope`, and the content for the requests that pass them.
     fn admit(
         &mut self,
@@ -59,7 +87,7 @@ impl<'a> Writer<'_, 'a> {
         route: &Route<'a>,
         rewritten: Option<&NewPath>,
     ) {
-        let passwords = scope.enabled("auth_basic").zip(scope.get("auth_basic_user_file"));
+        let passwords = self.passwords(scope);
         let subrequest = scope.enabled("auth_request");
         let satisfy =
             scope.get("satisfy").inspect(|satisfy| self.context.notes.translated(satisfy.directive));
@@ -101,7 +129,7 @@ impl<'a> Writer<'_, 'a> {
         route: &Route<'a>,
         rewritten: Option<&NewPath>,
     ) {
-        let passwords = scope.enabled("auth_basic").zip(scope.get("auth_basic_user_file"));
+        let passwords = self.passwords(scope);
         let mut logins = Logins::default();
         if let Some(subrequest) = scope.enabled("auth_request") {
             let target = self.route_of(&when.with_path(PathTest::Exact(subrequest.arg(0).to_owned())));
@@ -120,7 +148,7 @@ impl<'a> Writer<'_, 'a> {
             self.refuse(when, FORBIDDEN, file, "the name of a password file cannot have variables");
             return self.add_content(when, route, rewritten, &logins);
         }
-        if realm.arg(0).contains('$') {
+        if self.constants.text(realm.arg(0), scope).is_none() {
             self.context
                 .notes
                 .closed(realm.directive, "the realm cannot be a variable, so all clients need a password");

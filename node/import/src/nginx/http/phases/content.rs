@@ -10,6 +10,7 @@ use crate::nginx::http::rewrite::Replacement;
 use crate::nginx::http::rules::{self, Action, NOT_TRANSLATED};
 use crate::nginx::tree::Statement;
 use crate::protection::FORBIDDEN;
+use crate::report::Severity;
 
 /// The handlers that are neither files nor an HTTP server.
 pub(super) const OTHER_HANDLERS: [&str; 7] = [
@@ -43,8 +44,10 @@ impl<'a> Writer<'_, 'a> {
             return self.add(when, Action::stand_in(NOT_FOUND), &[statement.directive]);
         }
         if let Some(pass) = scope.own().get("fastcgi_pass") {
-            if let Err(cause) = self.add_scripts(when, route, rewritten, logins) {
-                self.refuse(when, NOT_TRANSLATED, pass, cause);
+            for (when, end) in self.ends(when, route, true) {
+                if let Err(cause) = self.add_scripts((&when, &end), route, rewritten, logins) {
+                    self.refuse(&when, NOT_TRANSLATED, pass, cause);
+                }
             }
             return;
         }
@@ -121,9 +124,16 @@ impl<'a> Writer<'_, 'a> {
             _ => {}
         }
         if let Some(body) = scope.get("proxy_pass_request_body").filter(|body| body.is_off()) {
-            self.context
-                .notes
-                .lost(body.directive, "a request that a client sends to this location keeps its body");
+            // Only nginx itself has a reason to send requests to the location of an `auth_request`.
+            let mut subrequests = self.routes.iter().filter_map(|it| it.scope.enabled("auth_request"));
+            let is_login =
+                subrequests.any(|it| whole.literal_path().is_some_and(|own| own.matches(it.arg(0))));
+            let severity = if is_login { Severity::Minor } else { Severity::Lost };
+            self.context.notes.remark(
+                body.directive,
+                severity,
+                "a request that a client sends to this location keeps its body",
+            );
         }
         logins.apply(&mut action);
         self.add(&when, action, &[statement.directive, pass.directive]);
@@ -154,11 +164,14 @@ impl<'a> Writer<'_, 'a> {
                 if uri == "/" {
                     self.context.notes.minor(pass.directive, ONE_SLASH);
                 }
-                return Some((when.clone(), NewPath { to: format!("{uri}{{1}}"), pattern: Some(pattern) }));
+                return Some((
+                    when.clone(),
+                    NewPath { to: format!("{uri}{{1}}"), pattern: Some(pattern), script: None },
+                ));
             }
             self.context.notes.lost(pass.directive, WHOLE_SEGMENTS);
         }
-        Some((replacement.when, NewPath { to: replacement.to, pattern: None }))
+        Some((replacement.when, NewPath::of_prefix(replacement.to)))
     }
 
     /// Continues in the named location of a `try_files`. The logins and the size limit of `origin` still apply.
@@ -182,8 +195,7 @@ impl<'a> Writer<'_, 'a> {
         if std::mem::replace(&mut self.is_in_named_location, true) {
             return self.refuse(when, NOT_TRANSLATED, named, "a request can enter only one named location");
         }
-        self.run_rewrites(&route.scope, when, &route);
-        self.serve(when, &route, rewritten);
+        self.enter(when, &route, rewritten);
         self.is_in_named_location = false;
         limits::keep_first_size(
             &mut self.rules[first..],

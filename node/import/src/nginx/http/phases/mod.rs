@@ -6,11 +6,12 @@
 mod access;
 mod content;
 mod files;
+mod redirects;
 mod script;
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-pub(super) use files::sends_files;
+pub(super) use files::{absolute, sends_files};
 
 use super::auth::Auth;
 use super::conditions::{Conditions, Test};
@@ -138,8 +139,7 @@ impl<'w, 'a> Writer<'w, 'a> {
                 {
                     self.serve(&others, route, None);
                 }
-                self.run_rewrites(scope, when, route);
-                self.serve(when, route, None);
+                self.enter(when, route, None);
             }
         }
     }
@@ -153,6 +153,23 @@ impl<'w, 'a> Writer<'w, 'a> {
     ) {
         responses::add_own(&mut action, scope, self.constants, &mut self.context.notes);
         self.add(when, action, &[statement.directive]);
+    }
+
+    /// Translates something for one case of a map, in which its variable has this value.
+    fn in_case(&mut self, (name, value): (&str, &str), translate: impl FnOnce(&mut Writer<'_, 'a>)) {
+        let mut constants = self.constants.clone();
+        constants.cases.push((name.to_owned(), value.to_owned()));
+        let mut inner = Writer {
+            routes: self.routes,
+            constants: &constants,
+            pools: self.pools,
+            survey: self.survey,
+            context: self.context,
+            rules: std::mem::take(&mut self.rules),
+            is_in_named_location: self.is_in_named_location,
+        };
+        translate(&mut inner);
+        self.rules = inner.rules;
     }
 
     fn add_not_found(&mut self, when: &Conditions, route: &Route<'_>) {
@@ -202,7 +219,11 @@ impl<'w, 'a> Writer<'w, 'a> {
         let pattern = groups.or_else(|| when.pattern())?;
         let (path, query) = literal.split_once('?').unwrap_or((&literal, ""));
         let is_plain_query = query.chars().all(|it| it.is_ascii_graphic() && !matches!(it, '{' | '}' | '#'));
-        (is_plain_path(path) && is_plain_query).then_some(NewPath { to, pattern: Some(pattern) })
+        (is_plain_path(path) && is_plain_query).then_some(NewPath {
+            to,
+            pattern: Some(pattern),
+            script: None,
+        })
     }
 }
 
@@ -212,11 +233,17 @@ struct NewPath {
     to: String,
     /// With a pattern, `to` replaces the whole path. Otherwise it replaces what the rule's conditions match.
     pattern: Option<Pattern>,
+    /// The script, if `to` is a value of `fallback`. Only that can pass the old path on, or drop the query.
+    script: Option<String>,
 }
 
 impl NewPath {
+    fn of_prefix(to: String) -> Self {
+        Self { to, pattern: None, script: None }
+    }
+
     fn apply(self, action: &mut Action) {
-        action.keys.insert(0, ("rewrite", self.to.into()));
+        action.keys.insert(0, (if self.script.is_some() { "fallback" } else { "rewrite" }, self.to.into()));
         action.pattern = self.pattern;
     }
 }

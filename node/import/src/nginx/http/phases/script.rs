@@ -4,15 +4,18 @@ use std::path::Path;
 
 use cygnet_traffic::http::files::media_types;
 
+use super::redirects::End;
 use super::{NOT_FOUND, NewPath, ONE_SLASH, WHOLE_SEGMENTS, Writer};
 use crate::draft::edits;
 use crate::nginx::catalog;
+use crate::nginx::http::branches::Alternative;
 use crate::nginx::http::conditions::{Conditions, Test};
-use crate::nginx::http::locations::Route;
+use crate::nginx::http::locations::{self, Route};
 use crate::nginx::http::patterns::{PathTest, Pattern};
 use crate::nginx::http::proxy::{PASSES, is_plain_path, restores_uri};
 use crate::nginx::http::rewrite::{self, Condition, Replacement};
 use crate::nginx::http::rules::{self, Action, NOT_TRANSLATED};
+use crate::nginx::http::search::Paths;
 use crate::nginx::http::{branches, limits, survey};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::{Block, Statement};
@@ -36,13 +39,54 @@ impl<'a> Writer<'_, 'a> {
                         self.context.notes.enforced(part.directive);
                     }
                 }
+                "if" if std::ptr::eq(scope.own(), route.scope.own())
+                    && only_adds_headers(statement, route) => {}
                 "if" => self.add_if(statement, scope, when, route),
                 _ => return,
             }
         }
     }
 
-    fn add_if(&mut self, statement: &'a Statement, scope: &Scope<'a>, when: &Conditions, route: &Route<'a>) {
+    /// Translates the steps of a location, and then its content: for each `if` that adds headers, and for the other requests.
+    pub(super) fn enter(&mut self, when: &Conditions, route: &Route<'a>, rewritten: Option<&NewPath>) {
+        self.run_rewrites(&route.scope, when, route);
+        // Of several that hold, the last one counts.
+        for statement in
+            route.scope.own().any_of(&["if"]).into_iter().rev().filter(|it| only_adds_headers(it, route))
+        {
+            let alternatives = branches::alternatives(statement, &route.scope, self.constants);
+            let narrowed = alternatives.map(|all| {
+                Vec::from_iter(
+                    all.into_iter().filter_map(|it| self.narrow_all(statement, it.conditions, when)),
+                )
+            });
+            let Some(narrowed) = narrowed.filter(|all| all.iter().all(Conditions::is_expressible)) else {
+                self.lose_if(statement, when);
+                continue;
+            };
+            self.context.notes.translated(statement.directive);
+            let branch = Route { scope: route.scope.in_branch(statement), ..route.clone() };
+            narrowed.iter().for_each(|when| self.serve(when, &branch, rewritten));
+        }
+        self.serve(when, route, rewritten);
+    }
+
+    fn narrow_all(
+        &mut self,
+        statement: &Statement,
+        conditions: Vec<Condition>,
+        when: &Conditions,
+    ) -> Option<Conditions> {
+        conditions.into_iter().try_fold(when.clone(), |when, it| self.narrow(statement, it, &when))
+    }
+
+    pub(super) fn add_if(
+        &mut self,
+        statement: &'a Statement,
+        scope: &Scope<'a>,
+        when: &Conditions,
+        route: &Route<'a>,
+    ) {
         let Some(alternatives) = branches::alternatives(statement, scope, self.constants) else {
             return self.lose_if(statement, when);
         };
@@ -54,27 +98,31 @@ impl<'a> Writer<'_, 'a> {
                 .notes
                 .not_needed(statement.directive, "the uses of the variable have their own verdicts");
         }
-        for conditions in alternatives {
-            let narrowed =
-                conditions.into_iter().try_fold(when.clone(), |when, it| self.narrow(statement, it, &when));
-            let Some(narrowed) = narrowed else { continue };
+        for Alternative { conditions, case } in alternatives {
+            let Some(narrowed) = self.narrow_all(statement, conditions, when) else { continue };
             if !narrowed.is_expressible() {
                 return self.lose_if(statement, when);
             }
             self.context.notes.translated(statement.directive);
-            self.run_rewrites(&scope.enter(statement), &narrowed, route);
+            let run =
+                |writer: &mut Writer<'_, 'a>| writer.run_rewrites(&scope.enter(statement), &narrowed, route);
+            match case {
+                Some((name, value)) => self.in_case((&name, &value), run),
+                None => run(self),
+            }
             if !rules::is_taken(&self.rules, &narrowed) {
                 for inner in statement.block.statements().iter().filter(|inner| inner.name != "rewrite") {
-                    self.context
-                        .notes
-                        .lost(inner.directive, "inside `if`, only `return` and `rewrite` have an effect");
+                    self.context.notes.lost(
+                        inner.directive,
+                        "inside this `if`, only `return` and `rewrite` have an effect",
+                    );
                 }
             }
         }
     }
 
     /// The requests that also meet a condition of an `if`, unless none is left for its block.
-    fn narrow(
+    pub(super) fn narrow(
         &mut self,
         statement: &Statement,
         condition: Condition,
@@ -108,7 +156,14 @@ impl<'a> Writer<'_, 'a> {
     /// For a request without `Host`, nginx's `$host` is the name of the server. No condition of Cygnet matches that.
     fn refuse_without_host(&mut self, statement: &Statement, test: &Test, when: &Conditions) {
         let is_own_name = |name: &String| name.eq_ignore_ascii_case(&self.constants.server_name);
-        if !matches!(test, Test::Hosts(names) if names.iter().any(is_own_name)) || when.has_hosts() {
+        let matches_own_name = match (test, rewrite::split_condition(statement)) {
+            (Test::Hosts(names), _) => names.iter().any(is_own_name),
+            (_, Some(("$host", _, pattern))) => {
+                rewrite::holds(&self.constants.server_name, "~*", pattern) == Some(true)
+            }
+            _ => false,
+        };
+        if !matches_own_name || when.has_hosts() {
             return;
         }
         // A rule with a second header would be wider than its conditions.
@@ -155,8 +210,11 @@ impl<'a> Writer<'_, 'a> {
 
     fn lose_if(&mut self, statement: &Statement, when: &Conditions) {
         if catalog::is_gate(statement) {
-            let cause = "Cygnet can test only `$host`, `$uri`, `$request_uri`, `$request_method`, `$scheme`, `$remote_addr`, a header or a parameter";
-            self.refuse(when, FORBIDDEN, statement, cause);
+            let cause = "the condition has no translation: Cygnet compares the host, path, URI, method, scheme, client, a header or a parameter, without look-arounds";
+            self.context.notes.enforced(statement.directive);
+            for when in doubted(statement, when) {
+                self.refuse(&when, FORBIDDEN, statement, cause);
+            }
         } else {
             self.context
                 .notes
@@ -235,13 +293,11 @@ impl<'a> Writer<'_, 'a> {
         if prefixes.is_some() && escaped != pattern {
             self.context.notes.different(statement.directive, "a `.` in the path matches only a dot, and a path with another character there gets status 404");
         }
-        let test = match &prefixes {
-            Some((from, _)) => Some(PathTest::Prefix(from.clone())),
-            None => PathTest::from_regex(pattern, false),
+        let narrowed = match &prefixes {
+            Some((from, _)) => when.and(Test::Path(PathTest::Prefix(from.clone()))).map(|it| (it, true)),
+            None => locations::narrow(when, pattern, false),
         };
-        let is_exact = test.is_some();
-        let test = test.unwrap_or_else(|| PathTest::wider_than(pattern, false));
-        let (area, Some(when)) = (when, when.and(Test::Path(test))) else { return };
+        let (area, Some((when, is_exact))) = (when, narrowed) else { return };
         let is_exact = is_exact && when.is_expressible();
         let is_absolute = ["http://", "https://", "$scheme"].iter().any(|start| target.starts_with(start));
         let is_narrowed = prefixes.is_some();
@@ -345,47 +401,50 @@ impl<'a> Writer<'_, 'a> {
         route: &Route<'a>,
         prefixes: Option<(String, String)>,
     ) -> Option<()> {
-        let whole = statement.arg(1);
-        // A final `?` drops the client's query.
-        if whole.ends_with('?') {
+        let is_in_location = route.statement.name == "location";
+        let steps = route.statement.block.any_of(&["return", "rewrite", "if"]);
+        let is_or_has_it = |step: &&Statement| {
+            std::ptr::eq(*step, statement)
+                || step.block.statements().last().is_some_and(|it| std::ptr::eq(it, statement))
+        };
+        let later = steps.iter().position(is_or_has_it).map_or(&steps[..], |at| &steps[at + 1..]);
+        let stays = statement.arg(2) == "break" && is_in_location;
+        let given = statement.arg(1).split('?').next()?;
+        let by_rewrite =
+            self.rewritten(statement, when, route, prefixes).and_then(|(narrowed, rewritten, is_exact)| {
+                let path = if given.contains('$') {
+                    PathTest::Prefix(rewritten.to.split(['{', '?']).next()?.to_owned())
+                } else {
+                    PathTest::Exact(given.to_owned())
+                };
+                let target = if stays { route } else { self.route_of(&when.with_path(path.clone()))? };
+                Some((narrowed, rewritten, is_exact, path, target))
+            });
+        let (narrowed, rewritten, is_exact, new_path, target) = by_rewrite.or_else(|| {
+            let end = End::of_rewrite(statement.arg(0), statement.arg(1));
+            let fallback = end.fallback()?;
+            let target = if stays { route } else { self.runner_of(&fallback, when)? };
+            target.scope.own().get("fastcgi_pass")?;
+            let path = PathTest::Segments(fallback.path.clone());
+            let rewritten =
+                NewPath { to: fallback.value(), pattern: end.groups, script: Some(fallback.path) };
+            Some((when.clone(), rewritten, true, path, target))
+        })?;
+        let new_paths = Paths::default().matching(&new_path.regex());
+        // Without a flag, the later steps get the new path.
+        let lets_pass = |step: &&Statement| {
+            step.name == "rewrite"
+                && new_paths.clone().matching(&PathTest::wider_than(step.arg(0), false).regex()).is_empty()
+        };
+        if statement.arg(2).is_empty()
+            && !later.iter().all(|step| lets_pass(step) || route.tests_script(step))
+        {
             return None;
         }
-        let given = whole.split('?').next()?;
-        let replacement = match (&prefixes, when.literal_path()) {
-            (Some((from, to)), _) => Replacement::new(when, from, to),
-            (None, Some(PathTest::Exact(from))) => Replacement::new(when, from, given),
-            _ => None,
-        };
-        let by_groups = self.whole_path(whole, when, &route.scope, Pattern::new(statement.arg(0), false));
-        let has_groups = by_groups
-            .as_ref()
-            .and_then(|it| it.pattern.as_ref())
-            .is_some_and(|it| when.capturing(it).is_some());
-        let replacement =
-            replacement.filter(|it| given == whole && is_plain_path(&it.to) && (it.is_exact || !has_groups));
-        let (narrowed, rewritten, is_exact) = match replacement {
-            Some(Replacement { when, to, is_exact }) => (when, NewPath { to, pattern: None }, is_exact),
-            None => (when.clone(), by_groups?, true),
-        };
-        let new_path = if given.contains('$') {
-            PathTest::Prefix(rewritten.to.split(['{', '?']).next()?.to_owned())
-        } else {
-            PathTest::Exact(given.to_owned())
-        };
-        let is_in_location = route.statement.name == "location";
-        let is_last = route
-            .statement
-            .block
-            .any_of(&["return", "rewrite", "if"])
-            .last()
-            .is_some_and(|it| std::ptr::eq(*it, statement));
-        let target = match statement.arg(2) {
-            "break" if is_in_location => route,
-            "" if !is_last => return None,
-            _ => self
-                .route_of(&when.with_path(new_path.clone()))
-                .filter(|it| it.is_simple() && !has_uri(it.scope.own()))?,
-        };
+        if !stays {
+            let steps = target.steps_for(&new_paths).filter(|_| !has_uri(target.scope.own()))?;
+            self.repeat_steps(&steps, &narrowed, target);
+        }
         if !is_exact {
             self.lose_in_part(statement, WHOLE_SEGMENTS);
         } else if rewritten.to.starts_with("/{") {
@@ -408,6 +467,34 @@ impl<'a> Writer<'_, 'a> {
         Some(())
     }
 
+    /// The requests that a rule's `rewrite` can give the new path, that path, and whether these are all.
+    fn rewritten(
+        &self,
+        statement: &Statement,
+        when: &Conditions,
+        route: &Route<'a>,
+        prefixes: Option<(String, String)>,
+    ) -> Option<(Conditions, NewPath, bool)> {
+        // A final `?` drops the client's query, which otherwise follows by itself.
+        let whole = Some(statement.arg(1)).filter(|it| !it.ends_with('?'))?;
+        let given = whole.split('?').next()?;
+        let replacement = match (&prefixes, when.literal_path()) {
+            (Some((from, to)), _) => Replacement::new(when, from, to),
+            (None, Some(PathTest::Exact(from))) => Replacement::new(when, from, given),
+            _ => None,
+        };
+        let by_groups = self.whole_path(whole, when, &route.scope, Pattern::new(statement.arg(0), false));
+        let has_groups = by_groups
+            .as_ref()
+            .and_then(|it| it.pattern.as_ref())
+            .is_some_and(|it| when.capturing(it).is_some());
+        match replacement.filter(|it| given == whole && is_plain_path(&it.to) && (it.is_exact || !has_groups))
+        {
+            Some(Replacement { when, to, is_exact }) => Some((when, NewPath::of_prefix(to), is_exact)),
+            None => Some((when.clone(), by_groups?, true)),
+        }
+    }
+
     /// `break` keeps a request in its location, but nginx selects one anew for the index of a directory.
     fn note_return_for_index(&mut self, rewrite: &Statement, rewritten: &Conditions) {
         let returns = |route: &Route<'_>| route.scope.own().get("return").is_some();
@@ -421,6 +508,42 @@ impl<'a> Writer<'_, 'a> {
                 "if the new path is a directory, Cygnet sends its index or redirects to it, where nginx may pass the index to a `return`",
             );
         }
+    }
+}
+
+/// Whether an `if` only adds headers to what its location does anyway.
+fn only_adds_headers(statement: &Statement, location: &Route<'_>) -> bool {
+    let block = location.scope.own();
+    let is_of_headers = |it: &Statement| {
+        let mut inner = it.block.statements().iter();
+        inner.len() > 0 && inner.all(|it| it.name == "add_header" || it.name == "expires")
+    };
+    let steps = block.any_of(&["if", "rewrite", "break", "try_files"]);
+    let mut later = steps.iter().skip_while(|it| !std::ptr::eq(**it, statement));
+    // Any later `if` that holds takes the place of this one.
+    location.statement.name == "location"
+        && !has_uri(block)
+        && steps.iter().all(|it| it.name == "if" && it.block.any_of(&["rewrite", "break"]).is_empty())
+        && is_of_headers(statement)
+        && later.all(|it| is_of_headers(it) || it.block.get("return").is_some())
+}
+
+/// The requests that an `if` without a translation may keep from their content.
+fn doubted(statement: &Statement, when: &Conditions) -> Vec<Conditions> {
+    let narrow = |when: &Conditions, pattern, ignores_case| {
+        let (narrowed, _) = locations::narrow(when, pattern, ignores_case)?;
+        Some(if narrowed.is_expressible() { narrowed } else { when.clone() })
+    };
+    let when = match rewrite::split_condition(statement) {
+        Some(("$uri", operator @ ("~" | "~*"), pattern)) => narrow(when, pattern, operator == "~*"),
+        _ => Some(when.clone()),
+    };
+    let gates: Vec<_> = statement.block.statements().iter().filter(|it| catalog::is_gate(it)).collect();
+    match when {
+        Some(when) if gates.iter().all(|it| it.name == "rewrite") => {
+            gates.iter().filter_map(|it| narrow(&when, it.arg(0), false)).collect()
+        }
+        when => when.into_iter().collect(),
     }
 }
 

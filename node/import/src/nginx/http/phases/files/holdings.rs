@@ -1,19 +1,24 @@
 //! The files that a location serves, as far as this machine shows them.
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use cygnet_config::LINK_TARGETS_MAX;
+use cygnet_config::{DOT_FILES_MAX, LINK_TARGETS_MAX};
 use cygnet_traffic::http::files::scripts::Sources;
 
 use crate::draft::Value;
 use crate::nginx::http::locations::Route;
+use crate::nginx::http::patterns::PathTest;
 use crate::nginx::http::survey::{self, Tree};
 use crate::nginx::tree::Statement;
 use crate::report::{Notes, Severity};
 
 /// Applications ship these for Apache and Git, and no ordinary client requests them.
 const FILES_OF_TOOLS: [&str; 3] = ["/.htaccess", "/.gitignore", "/.gitkeep"];
+/// How the dot names begin that nobody publishes on purpose. They stay hidden, and the report names them.
+const PRIVATE: [&str; 10] =
+    [".aws", ".bash", ".env", ".git", ".hg", ".ht", ".npmrc", ".ssh", ".svn", ".user.ini"];
 
 pub(super) struct Holdings<'h, 'a> {
     pub(super) tree: Rc<Tree>,
@@ -54,27 +59,41 @@ impl Holdings<'_, '_> {
             notes.open(links.directive, "links are followed as long as they stay in the directory");
             return None;
         }
-        let mut found: Vec<&Path> = self.tree.link_targets.iter().map(AsRef::as_ref).collect();
-        found.sort_unstable();
-        let mut targets: Vec<&Path> = Vec::new();
-        for target in found {
-            if targets.last().is_some_and(|parent| target.starts_with(parent)) {
+        let found = &self.tree.link_targets;
+        let mut targets: Vec<&(PathBuf, PathBuf)> = Vec::new();
+        for target @ (real, name) in found {
+            // Beyond the limit, one that lies within another today does without its own entry.
+            let is_covered = |(parent, other): &&(PathBuf, PathBuf)| {
+                other == name || (found.len() > LINK_TARGETS_MAX && real.starts_with(parent))
+            };
+            if targets.iter().any(is_covered) {
                 continue;
             }
-            if target.parent().is_some() && targets.len() < LINK_TARGETS_MAX {
+            if real.parent().is_some() && targets.len() < LINK_TARGETS_MAX {
                 targets.push(target);
                 continue;
             }
             let consequence = format!(
                 "the links into {} count as missing: `link_targets` takes {LINK_TARGETS_MAX} directories below /",
-                target.display()
+                real.display()
             );
             notes.lost(root.directive, consequence);
-            if target.parent().is_some() {
+            if real.parent().is_some() {
                 break;
             }
         }
-        (!targets.is_empty()).then(|| Value::list(targets.iter().map(|it| it.display().to_string())))
+        (!targets.is_empty()).then(|| Value::list(targets.iter().map(|(_, name)| name.display().to_string())))
+    }
+
+    /// The value of `dot_files`: the names in the location's own path, and those that nginx sends here.
+    pub(super) fn dot_files(&self) -> Vec<&str> {
+        let own =
+            self.route.when.literal_path().and_then(PathTest::literal).filter(|_| self.prefix == Some(""));
+        let present = self.tree.hidden.iter().filter(|path| self.gets(path)).map(String::as_str);
+        let names = own.into_iter().chain(present).flat_map(|path| path.split('/'));
+        let is_wanted =
+            |name: &&str| survey::is_hidden(name) && !PRIVATE.iter().any(|start| name.starts_with(start));
+        names.filter(is_wanted).collect::<BTreeSet<_>>().into_iter().take(DOT_FILES_MAX).collect()
     }
 
     /// The value of `precompressed`.
@@ -116,7 +135,16 @@ impl Holdings<'_, '_> {
     /// Reports the files that nginx sends and Cygnet hides. `is_typed`: whether an extension is in `media_types`.
     pub(super) fn judge(&self, root: &Statement, is_typed: impl Fn(&str) -> bool, notes: &mut Notes) {
         let directory = &self.directory;
-        let hidden = self.tree.hidden.iter().filter(|name| self.gets(name));
+        let named = self.dot_files();
+        let is_hidden =
+            |path: &str| path.split('/').any(|name| survey::is_hidden(name) && !named.contains(&name));
+        let hidden = self.tree.hidden.iter().filter(|path| self.gets(path) && is_hidden(path));
+        if !named.is_empty() {
+            notes.different(
+                root.directive,
+                "only the names in `dot_files` are served; add those that appear later",
+            );
+        }
         let (of_tools, others): (Vec<_>, Vec<_>) =
             hidden.partition(|name| FILES_OF_TOOLS.iter().any(|end| name.ends_with(end)));
         if let Some(name) = others.first().or(of_tools.first()) {

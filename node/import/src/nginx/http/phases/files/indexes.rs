@@ -1,13 +1,16 @@
 //! Finds the locations that nginx selects anew for the index of a directory.
 
 use super::{possible_handler, root_of};
+use crate::draft::Table;
 use crate::nginx::access;
 use crate::nginx::http::conditions::{Conditions, Test};
 use crate::nginx::http::locations::{self, Route};
 use crate::nginx::http::patterns::PathTest;
 use crate::nginx::http::phases::NewPath;
 use crate::nginx::http::phases::content::OTHER_HANDLERS;
+use crate::nginx::http::policies::{self, Effect};
 use crate::nginx::http::proxy::PASSES;
+use crate::nginx::http::search::Paths;
 use crate::nginx::http::survey;
 use crate::syntax::pcre;
 
@@ -90,6 +93,26 @@ fn selects(test: &PathTest, name: &str) -> bool {
     names_it || samples(test).any(|it| !test.matches(&it) && test.matches(&(it + name)))
 }
 
+/// The policy that refuses the files with this ending for which nginx selects a refusing location. `None` if it would refuse
+/// other requests too.
+pub(super) fn denial(location: &Route<'_>, routes: &[Route<'_>], ending: &str) -> Option<Effect> {
+    const KEYS: [&str; 4] = ["path", "path_is", "path_regex", "unless"];
+    let covered = Paths::of(&location.when).matching(&format!("{}$", regex::escape(ending)));
+    let mut served = routes.iter().filter(|it| !it.is_refusal() && it.when.overlaps(&location.when));
+    if !location.is_refusal()
+        || !location.when.is_expressible()
+        || served.any(|it| !covered.clone().routed_to(it, routes, "").is_empty())
+    {
+        return None;
+    }
+    let mut conditions = Table::default();
+    location.when.only_paths().write(&mut conditions);
+    let value = |key| Some((key, conditions.get(key)?.clone()));
+    let mut keys: Vec<_> = KEYS.into_iter().filter_map(value).collect();
+    keys.extend([("path_ends", ending.into()), ("deny", true.into())]);
+    Some(Effect { kind: policies::Kind::Index, keys, sources: vec![location.statement.directive] })
+}
+
 pub(super) fn is_guarded(location: &Route<'_>) -> bool {
     !location.is_simple()
         || !location.scope.own().any_of(&["deny", "auth_basic", "auth_request", "limit_except"]).is_empty()
@@ -98,21 +121,21 @@ pub(super) fn is_guarded(location: &Route<'_>) -> bool {
 /// Whether a location serves the same files as `first` to all clients that have passed that.
 pub(super) fn serves_alike(other: &Route<'_>, first: &Route<'_>) -> bool {
     std::ptr::eq(other.statement, first.statement)
-        || (is_as_open(other, first)
+        || (other.is_simple()
+            && has_no_further_guards(other, first)
             && has_same_root(other, first)
             && other.scope.own().any_of(&[&PASSES[..], &OTHER_HANDLERS].concat()).is_empty()
             && possible_handler(other).is_none())
 }
 
-/// Whether all clients that have passed `first` reach the content of a location.
-pub(super) fn is_as_open(other: &Route<'_>, first: &Route<'_>) -> bool {
+/// Whether all clients that have passed `first` also pass the access rules of a location.
+pub(super) fn has_no_further_guards(other: &Route<'_>, first: &Route<'_>) -> bool {
     const GUARDS: [&[&str]; 5] =
         [&["allow", "deny"], &["auth_basic"], &["auth_basic_user_file"], &["auth_request"], &["satisfy"]];
     let [own_guards, first_guards] = [other, first].map(|route| {
         GUARDS.iter().flat_map(|names| route.scope.all(names)).map(|it| it.directive).collect::<Vec<_>>()
     });
-    other.is_simple()
-        && (own_guards.is_empty() || own_guards == first_guards)
+    (own_guards.is_empty() || own_guards == first_guards)
         && other.scope.own().get("limit_except").is_none()
         && access::lost_restrictions(&other.scope).is_empty()
 }
@@ -138,7 +161,12 @@ fn directories_of(test: &PathTest) -> Option<PathTest> {
         return Some(PathTest::Exact(format!("{}/", path.rsplit_once('/')?.0)));
     }
     let pattern = test.regex();
-    let start = pcre::anchored_prefix(pattern.trim_start_matches("(?i)"))?;
+    let text = pattern.trim_start_matches("(?i)");
+    let Some(start) = pcre::anchored_prefix(text).filter(|start| start.len() > 1) else {
+        // The name of an index has no slash, so the directory has all that the pattern needs up to its last one.
+        let directory = pcre::up_to_last_slash(text)?;
+        return PathTest::from_regex(&format!("{directory}(?:.*/)?$"), pattern.starts_with("(?i)"));
+    };
     let (parent, name) = start.rsplit_once('/')?;
     let (start, rest) = if INDEX.starts_with(&name.to_ascii_lowercase()) {
         (parent, "(?:/.*)?/$")

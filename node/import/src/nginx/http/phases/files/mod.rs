@@ -19,6 +19,7 @@ use indexes::serves_alike;
 use programs::Programs;
 
 use super::content::OTHER_HANDLERS;
+use super::redirects::{self, End};
 use super::{ENCODED_IN_PATH, Logins, NewPath, Writer};
 use crate::draft::Value;
 use crate::draft::edits::{self, Edit};
@@ -35,7 +36,7 @@ use crate::nginx::http::{pages, responses};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::protection::FORBIDDEN;
-use crate::report::{Directive, Severity};
+use crate::report::{Directive, Notes, Severity};
 
 /// The directory and path of the files for some requests.
 struct Mapping {
@@ -53,6 +54,8 @@ struct Lookup<'w, 'a> {
     names: Vec<String>,
     programs: Programs<'a>,
     finds_index: bool,
+    /// The policies for the static indexes that another location refuses.
+    denials: Vec<Effect>,
     /// The file for the last argument of `try_files`, and the location from which nginx sends it.
     fallback: Option<(String, &'w Route<'a>)>,
 }
@@ -61,6 +64,21 @@ impl<'w, 'a> Writer<'w, 'a> {
     pub(super) fn add_files(
         &mut self,
         when: &Conditions,
+        route: &Route<'a>,
+        rewritten: Option<&NewPath>,
+        logins: &Logins,
+    ) {
+        let has_files =
+            root_of(route).is_some() && !route.scope.own().get("try_files").is_some_and(names::finds_nothing);
+        for (when, end) in self.ends(when, route, has_files) {
+            self.add_lookup((&when, &end), route, rewritten, logins);
+        }
+    }
+
+    /// Adds the rules for requests that all go to one `end` if their file is missing.
+    fn add_lookup(
+        &mut self,
+        (when, end): (&Conditions, &End),
         route: &Route<'a>,
         rewritten: Option<&NewPath>,
         logins: &Logins,
@@ -75,8 +93,7 @@ impl<'w, 'a> Writer<'w, 'a> {
             );
         }
         let try_files = scope.own().get("try_files");
-        let last = try_files.and_then(|it| it.args.words_from(0).last());
-        let named = last.filter(|name| name.starts_with('@')).and_then(|name| scope.named_location(name));
+        let named = scope.named_location(&end.uri).filter(|_| end.uri.starts_with('@'));
         try_files.inspect(|it| self.context.notes.translated(it.directive));
         let tries_files = named.is_none() || !try_files.is_some_and(names::finds_nothing);
         let is_page = matches!(kind, Kind::Literal(path) if pages::is_stock_page(path, scope));
@@ -86,9 +103,7 @@ impl<'w, 'a> Writer<'w, 'a> {
                 .notes
                 .different(statement.directive, "without `root`, nginx's own welcome page is not served");
         }
-        if let Some(try_files) =
-            try_files.filter(|_| root.is_none() && last.is_some_and(|it| it.starts_with('/')))
-        {
+        if let Some(try_files) = try_files.filter(|_| root.is_none() && end.uri.starts_with('/')) {
             self.context.notes.broken(
                 try_files.directive,
                 "without `root` there is no fallback, so these requests get status 404",
@@ -104,23 +119,32 @@ impl<'w, 'a> Writer<'w, 'a> {
             return self.refuse(when, NOT_TRANSLATED, root, "the path of the files has no translation");
         };
         let holdings = self.holdings(root, &mapping, route, rewritten);
-        let programs = self.programs(when, &holdings);
+        let programs = self.programs((when, end), &holdings);
         let named = named.filter(|_| programs.fallback.is_none());
         // The servers of a named location leave no room for those of scripts.
         let programs = if named.is_some() { Programs::default() } else { programs };
-        let Some(lookup) = self.lookup(root, when, &holdings, programs, named.is_some()) else {
+        let Some(mut lookup) = self.lookup(root, (when, end), &holdings, programs, named.is_some()) else {
             return match named {
                 Some(named) => self.add_named_location(when, (route, named), rewritten, logins),
                 None => self.add_not_found(when, route),
             };
         };
-        self.note_directory(route, &mapping.directory);
+        pages::keep(&mapping.directory, self.context);
+        self.add_steps_of_runner(&mapping.when, &lookup.programs, logins);
         let others = if lookup.finds_index {
             indexes::directories_of_others(self.routes, when, route, rewritten)
         } else {
             Vec::new()
         };
         for (directories, other) in others {
+            // No rule can select just the directories whose index a regular expression matches.
+            if rewritten.is_none()
+                && other.when.paths().any(|test| test.literal().is_none())
+                && let Some(denial) = indexes::denial(other, self.routes, &format!("/{}", indexes::INDEX))
+            {
+                lookup.denials.push(denial);
+                continue;
+            }
             let own = self.mapping(root, &directories, route, rewritten).filter(|it| {
                 named.is_none()
                     && rewritten.is_none()
@@ -178,6 +202,24 @@ impl<'w, 'a> Writer<'w, 'a> {
         self.add_not_found(when, route);
     }
 
+    /// Adds the responses of the `if`s in the location that runs the scripts.
+    fn add_steps_of_runner(&mut self, when: &Conditions, programs: &Programs<'a>, logins: &Logins) {
+        let only_indexes = programs.fallback.is_none() && programs.extension.is_none();
+        let when = if only_indexes { when.directories() } else { Some(when.clone()) };
+        let Some((runner, when)) = programs.runner.as_ref().zip(when) else { return };
+        for step in &programs.steps {
+            let first = self.rules.len();
+            self.repeat_steps(&[step], &when, runner);
+            self.rules[first..].iter_mut().for_each(|rule| logins.apply(&mut rule.action));
+            if !only_indexes && self.takes_files(first) {
+                self.lose_in_part(
+                    step,
+                    "it also applies to the files of the locations whose fallback runs here",
+                );
+            }
+        }
+    }
+
     /// Adds the rules of a location whose indexes or fallback are scripts.
     fn add_files_and_scripts(
         &mut self,
@@ -191,11 +233,24 @@ impl<'w, 'a> Writer<'w, 'a> {
         let Some(runner) = &programs.runner else { return };
         let past_index = programs.past_index().map(Test::Path);
         let mut rules = Vec::new();
-        if !programs.indexes.is_empty() && !has_same(&HEADERS, &route.scope, &runner.scope) {
-            let directories =
-                PathTest::from_regex("/$", false).and_then(|it| mapping.when.and(Test::Path(it)));
+        let widened =
+            programs.widened().map(|(test, programs)| (test, Lookup { programs, ..lookup.clone() }));
+        if let Some((test, lookup)) = &widened {
+            let directories = mapping.when.and(Test::Path(test.clone())).and_then(|it| it.directories());
             rules.push((directories.and_then(|it| it.unless(past_index.clone())), lookup, runner));
+        }
+        if !programs.indexes.is_empty() && !has_same(&HEADERS, &route.scope, &runner.scope) {
+            rules.push((
+                mapping.when.directories().and_then(|it| it.unless(past_index.clone())),
+                lookup,
+                runner,
+            ));
             self.judge_static_index(route, holdings, lookup);
+        }
+        if programs.extension.is_some() && !has_same(&HEADERS, &route.scope, &runner.scope) {
+            let consequence =
+                "a script that is requested without its extension gets the headers of the files";
+            self.context.notes.lost(runner.statement.directive, consequence);
         }
         rules.push((mapping.when.unless(past_index.clone()), lookup, route));
         let without_indexes = Lookup { programs: programs.only_fallback(), ..lookup.clone() };
@@ -269,21 +324,24 @@ impl<'w, 'a> Writer<'w, 'a> {
     fn lookup(
         &mut self,
         root: &Statement,
-        when: &Conditions,
+        (when, end): (&Conditions, &End),
         holdings: &Holdings<'_, 'a>,
         programs: Programs<'a>,
         has_servers: bool,
     ) -> Option<Lookup<'w, 'a>> {
         let scope = &holdings.route.scope;
-        let mut names = names::of(holdings, &programs, has_servers, &mut self.context.notes);
+        let mut names = names::of(holdings, &programs, (end, has_servers), &mut self.context.notes);
         let mut fallback = None;
         if let Some(try_files) = scope.own().get("try_files") {
             names::judge_slashes(try_files, &names, holdings, has_servers, &mut self.context.notes);
             if !has_servers {
                 self.judge_redirect_loop(try_files);
             }
-            if !has_servers && (programs.fallback.is_none() || names.is_empty()) {
-                fallback = self.fallback(try_files, when, holdings.route);
+            if !has_servers
+                && programs.extension.is_none()
+                && (programs.fallback.is_none() || names.is_empty())
+            {
+                fallback = self.fallback(try_files, (when, end), holdings.route);
             }
         }
         names.extend(fallback.iter().map(|(file, _)| file.clone()));
@@ -312,7 +370,18 @@ impl<'w, 'a> Writer<'w, 'a> {
             keys.push(("media_types", Value::map(types)));
         }
         keys.extend(holdings.link_targets(root, notes).map(|targets| ("link_targets", targets)));
-        Some(Lookup { keys, names, programs, finds_index, fallback })
+        let dot_files = holdings.dot_files();
+        keys.extend((!dot_files.is_empty()).then(|| ("dot_files", dot_files.into())));
+        keys.extend(listing(scope, notes).then(|| ("listing", true.into())));
+        let mut denials = Vec::new();
+        for ending in names.iter().filter_map(|name| name.strip_prefix("{path}")) {
+            let is_static =
+                |name: &&str| *name != indexes::INDEX && !programs.indexes.iter().any(|it| it == name);
+            let Some(name) = ending.strip_prefix('/').filter(is_static) else { continue };
+            let others = self.routes.iter().filter(|other| indexes::may_divert(other, holdings.route, name));
+            denials.extend(others.filter_map(|other| indexes::denial(other, self.routes, ending)));
+        }
+        Some(Lookup { keys, names, programs, finds_index, denials, fallback })
     }
 
     fn judge_redirect_loop(&mut self, try_files: &Statement) {
@@ -330,10 +399,10 @@ impl<'w, 'a> Writer<'w, 'a> {
     fn fallback(
         &mut self,
         try_files: &Statement,
-        when: &Conditions,
+        (when, end): (&Conditions, &End),
         route: &Route<'_>,
     ) -> Option<(String, &'w Route<'a>)> {
-        let last = try_files.args.peek().last().filter(|last| *last != "=404")?;
+        let last = Some(&end.uri).filter(|last| *last != redirects::NOT_FOUND)?;
         let path = last.trim_end_matches("$is_args$args").split('?').next().unwrap_or_default();
         let target = self.route_of(&when.with_path(PathTest::Exact(path.to_owned())));
         let target = target.filter(|target| serves_alike(target, route));
@@ -347,7 +416,7 @@ impl<'w, 'a> Writer<'w, 'a> {
             return None;
         }
         let Some((file, target)) = file.filter(|file| names::is_fixed(file)).zip(target) else {
-            let consequence = "the fallback is no file or script of this directory, changes the query, or has other access rules, so a missing file gets status 404";
+            let consequence = "the fallback is no file or script of this directory, has a query without a translation, or has other access rules, so a missing file gets status 404";
             self.context.notes.broken(try_files.directive, consequence);
             return None;
         };
@@ -396,6 +465,7 @@ impl<'w, 'a> Writer<'w, 'a> {
         }
         action.set("files", mapping.directory.clone());
         action.keys.extend(lookup.keys.iter().cloned());
+        action.effects.extend(lookup.denials.iter().cloned());
         action.keys.extend(
             responses::compression(&sender.scope, notes)
                 .map(|types| ("compress", with_own_script_type(types))),
@@ -404,7 +474,7 @@ impl<'w, 'a> Writer<'w, 'a> {
             path.apply(&mut action);
         }
         if let Some(runner) = runner
-            && self.run_programs(&mut action, &lookup.programs, first).is_none()
+            && self.run_programs(&mut action, &lookup.programs, (first, &mapping.directory)).is_none()
         {
             self.context.notes.broken(
                 runner.statement.directive,
@@ -426,7 +496,7 @@ impl<'w, 'a> Writer<'w, 'a> {
         if root.name == "root" {
             // `files` removes the prefix that `path` matches, so `rewrite` puts it back.
             let prefix = when.literal_path().map(PathTest::condition).filter(|(key, _)| *key == "path");
-            let kept = prefix.map(|(_, prefix)| NewPath { to: encode(&prefix), pattern: None });
+            let kept = prefix.map(|(_, prefix)| NewPath::of_prefix(encode(&prefix)));
             return Some(Mapping {
                 when: when.clone(),
                 directory: absolute(&constant?),
@@ -456,16 +526,8 @@ impl<'w, 'a> Writer<'w, 'a> {
             return None;
         }
         let Replacement { when, to, .. } = Replacement::new(when, prefix, name)?;
-        let path =
-            (to != "/" || is_exact).then(|| NewPath { to: encode(&to.replace("//", "/")), pattern: None });
+        let path = (to != "/" || is_exact).then(|| NewPath::of_prefix(encode(&to.replace("//", "/"))));
         Some(Mapping { when, directory: absolute(directory), path })
-    }
-
-    fn note_directory(&mut self, route: &Route<'_>, directory: &str) {
-        if let Some(listing) = route.scope.enabled("autoindex") {
-            self.context.notes.lost(listing.directive, "Cygnet lists no directories");
-        }
-        self.context.draft.step(pages::keep_step(directory));
     }
 
     /// One rule sends the files and forwards the other requests, so it has the settings of the named location.
@@ -519,8 +581,28 @@ impl<'w, 'a> Writer<'w, 'a> {
             );
             action.set("fallback", "servers");
             action.pattern.clone_from(&files.pattern);
+            action
+                .effects
+                .extend(files.effects.iter().filter(|it| it.kind == policies::Kind::Index).cloned());
         }
     }
+}
+
+/// Whether a location lists its directories.
+fn listing(scope: &Scope<'_>, notes: &mut Notes) -> bool {
+    let Some(autoindex) = scope.enabled("autoindex") else { return false };
+    notes.translated(autoindex.directive);
+    if !scope.own().get("try_files").is_none_or(names::tries_index) {
+        return false;
+    }
+    notes.different(
+        autoindex.directive,
+        "the list has Cygnet's form, and only the entries that the client can fetch",
+    );
+    if let Some(format) = scope.get("autoindex_format").filter(|format| format.arg(0) != "html") {
+        notes.lost(format.directive, "directories are listed in HTML");
+    }
+    true
 }
 
 /// The directives that decide the headers of a file.
@@ -596,7 +678,7 @@ fn possible_handler<'a>(route: &Route<'a>) -> Option<&'a Statement> {
 }
 
 /// A relative directory is below nginx's prefix, which distributions set alike.
-fn absolute(directory: &str) -> String {
+pub(in crate::nginx::http) fn absolute(directory: &str) -> String {
     let path: std::path::PathBuf = Path::new("/usr/share/nginx").join(directory).components().collect();
     path.display().to_string()
 }

@@ -8,8 +8,9 @@ use cygnet_traffic::http::files::scripts;
 use super::holdings::Holdings;
 use super::indexes::{self, INDEX};
 use super::programs::Programs;
-use crate::nginx::http::locations::Route;
+use crate::nginx::http::phases::redirects::End;
 use crate::nginx::http::proxy::is_plain_path;
+use crate::nginx::http::variables::substitute;
 use crate::nginx::tree::Statement;
 use crate::report::Notes;
 
@@ -43,7 +44,7 @@ pub(super) fn is_fixed(path: &str) -> bool {
 pub(super) fn of(
     holdings: &Holdings<'_, '_>,
     programs: &Programs<'_>,
-    has_servers: bool,
+    (end, has_servers): (&End, bool),
     notes: &mut Notes,
 ) -> Vec<String> {
     let try_files = holdings.route.scope.own().get("try_files");
@@ -62,8 +63,13 @@ pub(super) fn of(
             // Such a file closes the site for all methods, and Cygnet sends it only for GET and HEAD.
             None if is_fixed(candidate) && !has_servers => vec![candidate.clone()],
             _ => {
-                notes.lost(source, format!("no file is looked up as `{candidate}`"));
-                Vec::new()
+                let template = substitute(candidate, str::to_owned, |name| end.variable(name));
+                let is_name = |it: &String| it.contains('{') && is_fixed(&it.replace(['{', '}'], ""));
+                let template = template.filter(|it| holdings.prefix == Some("") && is_name(it));
+                if template.is_none() {
+                    notes.lost(source, format!("no file is looked up as `{candidate}`"));
+                }
+                Vec::from_iter(template)
             }
         };
         for name in found {
@@ -72,6 +78,7 @@ pub(super) fn of(
             }
         }
     }
+    names.extend(programs.extension.iter().map(|extension| format!("{{path}}{extension}")));
     if names.len() >= TRY_FILES_MAX {
         names.truncate(TRY_FILES_MAX - 1);
         notes.lost(source, format!("only the first {} names are looked up", names.len()));
@@ -90,15 +97,21 @@ fn of_indexes(holdings: &Holdings<'_, '_>, programs: &Programs<'_>, notes: &mut 
     if statements.is_empty() {
         return vec![USUAL[1].to_owned()];
     }
-    let is_taken =
-        |name: &str| routes.iter().any(|other: &Route<'_>| indexes::may_divert(other, route, name));
+    let is_taken = |name: &str| {
+        let mut others = routes.iter().filter(|other| indexes::may_divert(other, route, name));
+        others.any(|other| indexes::denial(other, routes, &format!("/{name}")).is_none())
+    };
     let mut names = Vec::new();
     for index in statements {
         notes.translated(index.directive);
         for name in index.args.words_from(0) {
             let is_plain = is_name(name) && !name.starts_with('.');
             let is_script = scripts::extension(Path::new(name), true).is_some();
-            if programs.refused.contains(name) {
+            // An absolute name stands for all other directories, as a fallback does.
+            let is_fallback = End::of_rewrite("^", name).fallback().zip(programs.fallback.as_ref());
+            if programs.refused.contains(name)
+                || is_fallback.is_some_and(|(own, other)| own.value() == other.value())
+            {
                 continue;
             }
             if name == INDEX || programs.indexes.contains(name) || (is_plain && !is_script && !is_taken(name))
@@ -107,8 +120,19 @@ fn of_indexes(holdings: &Holdings<'_, '_>, programs: &Programs<'_>, notes: &mut 
                 continue;
             }
             let consequence = format!("`{name}` does not stand for a directory");
+            // An index of the server is not meant for a location with another directory.
+            let own = route.scope.own();
+            let is_inherited = own.get("index").is_none() && !own.any_of(&["root", "alias"]).is_empty();
             let is_known = holdings.tree.is_complete;
-            if !is_plain || !holdings.directories_with(name).is_empty() || (!is_known && names.is_empty()) {
+            if name.starts_with('/') && !names.is_empty() {
+                notes.different(
+                    index.directive,
+                    "a directory without one of the other names counts as missing",
+                );
+            } else if !is_plain
+                || !holdings.directories_with(name).is_empty()
+                || (!is_known && names.is_empty() && !is_inherited)
+            {
                 notes.lost(index.directive, consequence);
             } else if is_known {
                 notes.minor(index.directive, format!("{consequence}; none has such a file now"));

@@ -8,20 +8,22 @@ use std::path::Path;
 use cygnet_traffic::http::files::scripts;
 
 use super::holdings::Holdings;
-use super::indexes::{has_same_root, is_as_open};
+use super::indexes::{denial, has_no_further_guards, has_same_root};
 use super::scripts::LISTED_MAX;
-use super::{names, root_of};
-use crate::draft::{Table, edits};
+use super::{names, root_of, sends_files};
+use crate::draft::edits;
 use crate::nginx::http::conditions::{Conditions, Test};
-use crate::nginx::http::fastcgi::{self, Fallback, Program, Split};
+use crate::nginx::http::fastcgi::{self, Program};
 use crate::nginx::http::limits;
-use crate::nginx::http::locations::{Kind, Route};
+use crate::nginx::http::locations::{self, Kind, Route};
 use crate::nginx::http::patterns::PathTest;
 use crate::nginx::http::phases::Writer;
-use crate::nginx::http::policies::{self, Effect};
+use crate::nginx::http::phases::redirects::{End, Fallback};
+use crate::nginx::http::policies::Effect;
 use crate::nginx::http::rules::Action;
 use crate::nginx::http::search::Paths;
 use crate::nginx::tree::Statement;
+use crate::report::Severity;
 
 /// The scripts of a location with files.
 #[derive(Clone, Default)]
@@ -34,26 +36,35 @@ pub(super) struct Programs<'a> {
     pub(super) refused: Vec<String>,
     /// The entries of `scripts` for the indexes.
     listed: Vec<String>,
+    /// Further entries, which hold only for the directories that match the test.
+    below: Option<(PathTest, String)>,
     /// The policies that keep other indexes from running.
     denials: Vec<Effect>,
-    pub(super) fallback: Option<FallbackScript>,
-}
-
-#[derive(Clone)]
-pub(super) struct FallbackScript {
-    /// Its path below the directory.
-    pub(super) path: String,
-    has_path_info: bool,
-    /// The template of a query that replaces the request's.
-    query: Option<String>,
-    /// Whether nginx passes the request's path as the name of the script.
+    /// The extension that makes a script of a missing path, with its dot.
+    pub(super) extension: Option<String>,
+    /// Its path is that below the directory.
+    pub(super) fallback: Option<Fallback>,
+    /// Whether nginx passes the request's path as the name of the fallback script.
     keeps_name: bool,
+    /// The `if`s of the runner.
+    pub(super) steps: Vec<&'a Statement>,
 }
 
 impl Programs<'_> {
     /// The same without the indexes.
     pub(super) fn only_fallback(&self) -> Self {
-        Self { runner: self.runner.clone(), fallback: self.fallback.clone(), ..Self::default() }
+        Self {
+            runner: self.runner.clone(),
+            fallback: self.fallback.clone(),
+            keeps_name: self.keeps_name,
+            ..Self::default()
+        }
+    }
+
+    /// The directories in which any index runs, if those are not all, and the scripts for them.
+    pub(super) fn widened(&self) -> Option<(PathTest, Self)> {
+        let (directories, script) = self.below.clone()?;
+        Some((directories, Self { listed: vec![script], below: None, ..self.clone() }))
     }
 
     /// A test for the paths that continue after an index. Cygnet would run that index, whereas nginx finds no such file.
@@ -62,19 +73,32 @@ impl Programs<'_> {
         if self.listed.iter().all(is_fallback) {
             return None;
         }
-        let names: Vec<_> = self.indexes.iter().map(|name| format!("/{}/", regex::escape(name))).collect();
+        let endings = self.indexes.iter().map(|name| format!("/{name}")).chain(self.extension.clone());
+        let names: Vec<_> = endings.map(|ending| format!("{}/", regex::escape(&ending))).collect();
         PathTest::from_regex(&names.join("|"), false)
     }
 }
 
 impl<'w, 'a> Writer<'w, 'a> {
-    pub(super) fn programs(&mut self, when: &Conditions, holdings: &Holdings<'_, 'a>) -> Programs<'a> {
-        let mut programs = Programs::default();
+    pub(super) fn programs(
+        &mut self,
+        (when, end): (&Conditions, &End),
+        holdings: &Holdings<'_, 'a>,
+    ) -> Programs<'a> {
         let route = holdings.route;
         let try_files = route.scope.own().get("try_files");
-        if let Some((runner, fallback)) = try_files.and_then(|it| self.fallback_script(it, when, holdings)) {
-            programs.runner = Some(runner);
-            programs.fallback = Some(fallback);
+        let mut programs = self.fallback_script((when, end), route).unwrap_or_default();
+        let extension = end.split().and_then(|(path, query)| Some((path.strip_prefix("$uri")?, query)));
+        if let Some((try_files, (extension, query))) = try_files.zip(extension)
+            && holdings.prefix.is_some()
+            && query.len() <= 1
+            && scripts::extension(Path::new(&format!("a{extension}")), true) == extension.strip_prefix('.')
+            && self.add_ending((try_files, extension), holdings, &mut programs)
+        {
+            programs.extension = Some(extension.to_owned());
+            if !query.is_empty() {
+                self.context.notes.different(try_files.directive, "the script also gets the request's query");
+            }
         }
         if holdings.prefix.is_none() || !try_files.is_none_or(names::tries_index) {
             return programs;
@@ -86,13 +110,15 @@ impl<'w, 'a> Writer<'w, 'a> {
                     && !name.contains('/')
             };
             for name in index.args.peek().iter().filter(is_script) {
-                self.add_index((index, name), holdings, &mut programs);
+                if self.add_ending((index, &format!("/{name}")), holdings, &mut programs) {
+                    programs.indexes.push(name.clone());
+                }
             }
         }
         programs
     }
 
-    /// Whether `runner` would run the file that `first` has found, for all clients that have passed `first`.
+    /// Apart from its own steps, whether `runner` would run the file that `first` has found, for all clients that have passed `first`.
     fn runs_for(&self, runner: &Route<'a>, first: &Route<'a>, uri: &str) -> bool {
         let has_own_test = |it: &Statement| {
             it.args.peek().first().is_some_and(|name| name == "$uri" || name == "$fastcgi_script_name")
@@ -101,7 +127,7 @@ impl<'w, 'a> Writer<'w, 'a> {
             program.fixed.as_ref().is_none_or(|script| script == uri)
                 && (has_same_root(runner, first) || (program.remote.is_some() && !program.tests_file))
                 && runner.scope.own().get("try_files").is_none_or(has_own_test)
-                && is_as_open(runner, first)
+                && has_no_further_guards(runner, first)
         })
     }
 
@@ -126,95 +152,66 @@ impl<'w, 'a> Writer<'w, 'a> {
         steps.into_iter().flatten().filter_map(test).collect()
     }
 
-    /// The script that gets the requests for missing files, and the location that runs it.
+    /// The script that gets the requests for missing files.
     fn fallback_script(
         &mut self,
-        try_files: &Statement,
-        when: &Conditions,
-        holdings: &Holdings<'_, 'a>,
-    ) -> Option<(Route<'a>, FallbackScript)> {
-        let route = holdings.route;
-        let last = try_files.args.peek().last()?;
-        let mut sources = Vec::new();
-        let fallback = match route.scope.named_location(last).filter(|_| last.starts_with('@')) {
-            Some(named) if named.block.get("fastcgi_pass").is_some() => {
-                return self.named_script(named, when, route);
-            }
-            Some(named) => {
-                let [rewrite] = named.block.statements() else { return None };
-                sources.extend([named, rewrite]);
-                rewritten_to(rewrite)?
-            }
-            None => Fallback::of(last)?,
-        };
-        let runner = self.route_of(&when.with_path(PathTest::Exact(fallback.path.to_owned())))?;
-        let path = below_directory(fallback.path, route)?;
-        if !self.runs_for(runner, route, path)
-            || self.diverted_by_server().iter().any(|it| it.matches(fallback.path))
-        {
-            return None;
-        }
-        if fallback.has_path_info {
-            let continued =
-                || Paths::default().matching(&PathTest::Prefix(format!("{}/", fallback.path)).regex());
-            let mut others =
-                self.routes.iter().filter(|other| !std::ptr::eq(other.statement, runner.statement));
-            let is_diverted = |other: &Route<'a>| {
-                !is_refusal(other) && !continued().routed_to(other, self.routes, "").is_empty()
-            };
-            if others.any(is_diverted) || Program::of(runner, self.constants).ok()?.split == Split::Nowhere {
+        (when, end): (&Conditions, &End),
+        route: &Route<'a>,
+    ) -> Option<Programs<'a>> {
+        let named = route.scope.named_location(&end.uri).filter(|_| end.uri.starts_with('@'));
+        let (runner, mut fallback) = if let Some(named) = named {
+            let scope = self.routes.last()?.scope.enter(named);
+            let runner = Route { when: when.clone(), statement: named, scope, kind: Kind::Other };
+            let path = Program::of(&runner, self.constants).ok()?.fixed?;
+            (runner, Fallback { path, has_path_info: false, query: String::new() })
+        } else {
+            let fallback = end.fallback()?;
+            if !end.is_rewrite && self.diverted_by_server().iter().any(|it| it.matches(&fallback.path)) {
                 return None;
             }
-        }
-        let query = match fallback.query {
-            Some(query) => Some(self.constants.template(query, &route.scope)?),
-            None => None,
+            (self.runner_of(&fallback, when)?.clone(), fallback)
         };
-        for statement in sources.into_iter().chain(runner.scope.get("internal")) {
-            statement.args.ignore_all();
+        let steps = runner.steps_for(&fallback.paths())?;
+        if named.is_none() {
+            let below = below_directory(&fallback.path, route)?.to_owned();
+            // `{path}` lacks the prefix that an `alias` replaces.
+            if below != fallback.path && fallback.value().contains("{path}") {
+                return None;
+            }
+            fallback.path = below;
+        }
+        if !self.runs_for(&runner, route, &fallback.path) {
+            return None;
+        }
+        for statement in named.into_iter().chain(runner.scope.get("internal")) {
             self.context.notes.translated(statement.directive);
-            self.context.notes.enforced(statement.directive);
         }
-        let script = FallbackScript {
-            path: path.to_owned(),
-            has_path_info: fallback.has_path_info,
-            query,
-            keeps_name: false,
-        };
-        Some((runner.clone(), script))
+        let keeps_name = named.is_some();
+        Some(Programs {
+            runner: Some(runner),
+            fallback: Some(fallback),
+            keeps_name,
+            steps,
+            ..Programs::default()
+        })
     }
 
-    /// The one script that a named location runs.
-    fn named_script(
+    /// Lists the scripts that stand for the location's paths once an ending follows them: the name of an index after its slash,
+    /// or an extension. Returns whether a location runs any.
+    fn add_ending(
         &mut self,
-        named: &'a Statement,
-        when: &Conditions,
-        first: &Route<'a>,
-    ) -> Option<(Route<'a>, FallbackScript)> {
-        let scope = self.routes.last()?.scope.enter(named);
-        let runner = Route { when: when.clone(), statement: named, scope, kind: Kind::Other };
-        let path = Program::of(&runner, self.constants)
-            .ok()?
-            .fixed
-            .filter(|it| self.runs_for(&runner, first, it))?;
-        self.context.notes.translated(named.directive);
-        Some((runner, FallbackScript { path, has_path_info: false, query: None, keeps_name: true }))
-    }
-
-    /// Lists the scripts of this name that stand for the location's directories. Without a location that runs them, it adds nothing.
-    fn add_index(
-        &mut self,
-        (index, name): (&Statement, &str),
+        (index, ending): (&Statement, &str),
         holdings: &Holdings<'_, 'a>,
         programs: &mut Programs<'a>,
-    ) {
+    ) -> bool {
         let (route, routes) = (holdings.route, self.routes);
-        let directories = Paths::default().matching("/$").routed_to(route, routes, "");
+        let (stems, name) = ending.strip_prefix('/').map_or(("[^/]$", ending), |name| ("/$", name));
+        let directories = Paths::default().matching(stems).routed_to(route, routes, "");
         let whose_index_goes_to = |target: &Route<'a>| directories.clone().routed_to(target, routes, name);
         let mut targets: Vec<_> = routes.iter().filter(|it| may_get_index(it, route)).collect();
-        targets.retain(|it| !Paths::of(&route.when).matching("/$").meeting(&it.when, name).is_empty());
+        targets.retain(|it| !Paths::of(&route.when).matching(stems).meeting(&it.when, name).is_empty());
         targets.retain(|it| !whose_index_goes_to(it).is_empty());
-        if targets.iter().any(|it| is_refusal(it))
+        if targets.iter().any(|it| it.is_refusal())
             && index.args.peek().last().is_some_and(|last| last != name)
         {
             self.context.notes.minor(
@@ -222,20 +219,30 @@ impl<'w, 'a> Writer<'w, 'a> {
                 format!("where a location refuses `{name}`, the next index may stand for the directory"),
             );
         }
-        if targets.iter().all(|it| is_refusal(it)) {
-            return programs.refused.push(name.to_owned());
+        if targets.iter().all(|it| it.is_refusal()) {
+            programs.refused.push(name.to_owned());
+            return false;
         }
         let suits = |it: &Route<'a>| {
             programs.runner.as_ref().is_none_or(|runner| std::ptr::eq(runner.statement, it.statement))
-                && self.runs_for(it, route, &format!("/{name}"))
+                && self.runs_for(it, route, ending)
         };
-        let Some(runner) = targets.iter().copied().rfind(|it| suits(it)) else { return };
+        let Some(runner) = targets.iter().copied().rfind(|it| suits(it)) else { return false };
         targets.retain(|it| !std::ptr::eq(it.statement, runner.statement));
+        // The rewrites of the runner divert some scripts, as those of the server do.
+        let Some(steps) = runner.steps_for(&Paths::default().without("^")) else { return false };
+        let rewrites = runner.scope.own().named("rewrite");
+        let by_runner =
+            rewrites.filter_map(|it| Some(locations::narrow(&Conditions::default(), it.arg(0), false)?.0));
 
-        let diverted = self.diverted_by_server();
-        let is_diverted = diverted.iter().any(|test| {
-            let when = Conditions::default().and(Test::Path(test.clone())).unwrap_or_default();
-            !whose_index_goes_to(runner).without(&test.regex()).meeting(&when, name).is_empty()
+        let by_server =
+            self.diverted_by_server().into_iter().filter_map(|it| Conditions::default().and(Test::Path(it)));
+        let diverted: Vec<_> = by_server.chain(by_runner).collect();
+        // The steps of the server have had the directory already.
+        let is_diverted = diverted.iter().any(|when| {
+            let indexes = whose_index_goes_to(runner).meeting(when, name);
+            !if runner.scope.own().get("rewrite").is_some() { indexes } else { indexes.missing(when) }
+                .is_empty()
         });
         // A location with one script runs that in place of any other index.
         let fixed = Program::of(runner, self.constants).ok().and_then(|program| program.fixed);
@@ -249,19 +256,38 @@ impl<'w, 'a> Writer<'w, 'a> {
         let few = whose_index_goes_to(runner)
             .list(LISTED_MAX)
             .and_then(|all| all.iter().map(|it| script_of(it)).collect::<Option<Vec<_>>>());
-        let denials: Option<Vec<_>> = targets.iter().map(|other| self.denial(other, name)).collect();
-        match (few, denials) {
-            (Some(few), _) if !is_diverted => {
+        let denials: Option<Vec<_>> = targets.iter().map(|other| denial(other, routes, ending)).collect();
+        // A runner may send all scripts but some to the fallback. Then only their directories need an index.
+        let exempt = exempt_scripts(runner, programs).filter(|_| diverted.len() == 1 && fixed.is_none());
+        let exempt = exempt.and_then(|test| {
+            let rest = whose_index_goes_to(runner).without(&test.regex());
+            let scripts = Conditions::default().and(Test::Path(test.clone()))?;
+            let few = rest.meeting(&scripts, name).list(LISTED_MAX)?;
+            let few = few.iter().map(|it| script_of(it)).collect::<Option<Vec<_>>>()?;
+            let is_exact =
+                whose_index_goes_to(runner).matching(&test.regex()).meeting(&diverted[0], name).is_empty();
+            is_exact.then_some((test, few))
+        });
+        match (few, denials, exempt) {
+            (None, Some(denials), Some((test, few))) => {
                 programs.listed.extend(few);
-                if !targets.iter().all(|it| is_refusal(it)) {
+                programs.below = Some((test, format!("**{ending}")));
+                programs.denials.extend(denials);
+            }
+            (Some(few), ..) if !is_diverted => {
+                // A location with files would send the source, which a request shows only where such a file exists.
+                let mut present = holdings.directories_with(name).into_iter();
+                let has_others = present.any(|directory| !few.contains(&format!("{directory}{ending}")));
+                programs.listed.extend(few);
+                if !targets.iter().all(|it| it.is_refusal() || (sends_files(it) && !has_others)) {
                     self.context.notes.broken(
                         index.directive,
                         format!("where another location gets `{name}`, it does not stand for its directory"),
                     );
                 }
             }
-            (_, Some(denials)) if !is_diverted && fixed.is_none() => {
-                programs.listed.push(format!("**/{name}"));
+            (_, Some(denials), _) if !is_diverted && fixed.is_none() => {
+                programs.listed.push(format!("**{ending}"));
                 programs.denials.extend(denials);
             }
             _ => {
@@ -275,14 +301,14 @@ impl<'w, 'a> Writer<'w, 'a> {
                     let path = format!("{directory}{name}");
                     let first = routes.iter().find(|it| it.when.matches_path(&path));
                     first.is_some_and(|it| std::ptr::eq(it.statement, runner.statement))
-                        && !diverted.iter().any(|it| it.matches(&path))
+                        && !diverted.iter().any(|it| it.matches_path(&path))
                 };
                 let mut present: Vec<_> = present.filter(runs).filter_map(|it| script_of(&it)).collect();
                 present.sort_by_key(|path| (path.len(), path.clone()));
                 present.dedup();
                 present.truncate(LISTED_MAX);
                 if present.is_empty() {
-                    return;
+                    return false;
                 }
                 programs.listed.extend(present);
                 let consequence = format!(
@@ -293,26 +319,8 @@ impl<'w, 'a> Writer<'w, 'a> {
         }
         runner.scope.get("internal").inspect(|internal| self.context.notes.translated(internal.directive));
         programs.runner = Some(runner.clone());
-        programs.indexes.push(name.to_owned());
-    }
-
-    /// The policy that keeps the indexes of a refusing location from running; `None` if it would refuse other requests too.
-    fn denial(&self, location: &Route<'a>, name: &str) -> Option<Effect> {
-        const KEYS: [&str; 4] = ["path", "path_is", "path_regex", "unless"];
-        let covered = Paths::of(&location.when).matching(&format!("/{}$", regex::escape(name)));
-        let mut served = self.routes.iter().filter(|it| !is_refusal(it) && it.when.overlaps(&location.when));
-        if !is_refusal(location)
-            || !location.when.is_expressible()
-            || served.any(|it| !covered.clone().routed_to(it, self.routes, "").is_empty())
-        {
-            return None;
-        }
-        let mut conditions = Table::default();
-        location.when.only_paths().write(&mut conditions);
-        let value = |key| Some((key, conditions.get(key)?.clone()));
-        let mut keys: Vec<_> = KEYS.into_iter().filter_map(value).collect();
-        keys.extend([("path_ends", format!("/{name}").into()), ("deny", true.into())]);
-        Some(Effect { kind: policies::Kind::Script, keys, sources: vec![location.statement.directive] })
+        programs.steps = steps;
+        true
     }
 
     /// Lets the action of a location with files run its scripts too. Returns `None` if the servers have no translation.
@@ -320,7 +328,7 @@ impl<'w, 'a> Writer<'w, 'a> {
         &mut self,
         action: &mut Action,
         programs: &Programs<'a>,
-        first: &Route<'a>,
+        (first, directory): (&Route<'a>, &str),
     ) -> Option<()> {
         let runner = programs.runner.as_ref()?;
         let program = Program::of(runner, self.constants).ok()?;
@@ -328,49 +336,44 @@ impl<'w, 'a> Writer<'w, 'a> {
         let notes = &mut self.context.notes;
         let mut params = program.params(&runner.scope, self.constants, notes);
         let mut scripts = programs.listed.clone();
-        if let Some(FallbackScript { path, has_path_info, query, keeps_name }) = &programs.fallback {
+        if let Some(fallback @ Fallback { path, .. }) = &programs.fallback {
             let source = first.scope.own().get("try_files").unwrap_or(first.statement).directive;
             let is_listed =
                 |it: &String| it == path || it.strip_prefix("**").is_some_and(|end| path.ends_with(end));
             if !scripts.iter().any(is_listed) {
                 scripts.push(path.clone());
             }
-            action.set("fallback", format!("{path}{}", if *has_path_info { "{path}" } else { "" }));
+            action.set("fallback", fallback.value());
             notes.minor(
                 source,
                 "the script also gets directories without an index, hidden files, and the methods other than GET and HEAD for any file",
             );
             // A parameter would hold for the indexes too.
-            match query {
-                Some(query) if programs.indexes.is_empty() => {
-                    _ = params.insert("QUERY_STRING".to_owned(), query.into());
-                }
-                Some(_) => notes.lost(
-                    source,
-                    "the script gets the request's own query, as with `$is_args$args` after its path",
-                ),
-                None => {}
-            }
-            if *keeps_name && programs.indexes.is_empty() {
+            if programs.keeps_name && programs.indexes.is_empty() {
                 params.entry("SCRIPT_NAME".to_owned()).or_insert_with(|| "{path}".into());
             }
-            if program.remote.is_some() && !program.tests_file {
-                notes.different(
-                    source,
-                    format!("{path} runs only if the node has it too, beside the other files"),
-                );
+            if !program.tests_file && !program.pass.arg(0).starts_with("unix:") {
+                let find =
+                    |path: &str| self.context.files.resolve(format!("{directory}{path}"), Path::new(""));
+                if !find(path).exists() {
+                    let severity = if find("").exists() { Severity::Broken } else { Severity::Different };
+                    notes.remark(
+                        source,
+                        severity,
+                        &format!("{path} runs only if the node has it too, beside the other files"),
+                    );
+                }
             }
         }
         action.pool = of_runner.pool;
         // nginx applies the limit of each location that it selects by the path.
-        let is_named = programs.fallback.as_ref().is_some_and(|it| it.keeps_name);
         action.max_body = limits::max_body(&first.scope, notes)
             .into_iter()
-            .chain(of_runner.max_body.filter(|_| !is_named))
+            .chain(of_runner.max_body.filter(|_| !programs.keeps_name))
             .min();
         action.keys.extend(of_runner.keys.into_iter().filter(|(key, _)| key.starts_with("buffer")));
         action.set("scripts", scripts);
-        action.keys.extend(Program::settings(program.remote.as_deref(), params).map(|it| ("fastcgi", it)));
+        action.keys.extend(Program::settings(program.root(directory), params).map(|it| ("fastcgi", it)));
         action.effects.extend(programs.denials.iter().cloned());
         // The headers that nginx hides are none of a file, unless the location adds them itself.
         for removal in of_runner.response_headers.into_iter().filter(|(_, change)| *change == edits::REMOVE) {
@@ -382,6 +385,15 @@ impl<'w, 'a> Writer<'w, 'a> {
     }
 }
 
+/// The only scripts that a location runs, if its `rewrite` sends all others to the fallback.
+fn exempt_scripts(runner: &Route<'_>, programs: &Programs<'_>) -> Option<PathTest> {
+    let [rewrite] = runner.scope.own().any_of(&["rewrite"])[..] else { return None };
+    let target = End::of_rewrite(rewrite.arg(0), rewrite.arg(1)).fallback()?;
+    let (diverted, _) = locations::narrow(&Conditions::default(), rewrite.arg(0), false)?;
+    let is_fallback = programs.fallback.as_ref()?.value() == target.value();
+    diverted.excepted_paths().next().filter(|_| is_fallback && diverted.paths().next().is_none()).cloned()
+}
+
 /// Whether a location may get the index of a directory of `first`.
 fn may_get_index(other: &Route<'_>, first: &Route<'_>) -> bool {
     let starts = other
@@ -391,31 +403,6 @@ fn may_get_index(other: &Route<'_>, first: &Route<'_>) -> bool {
         .zip(first.when.literal_path().and_then(PathTest::literal));
     !matches!(other.kind, Kind::AddSlash(_))
         && starts.is_none_or(|(one, other)| one.starts_with(other) || other.starts_with(one))
-}
-
-/// Whether a location refuses all requests.
-fn is_refusal(location: &Route<'_>) -> bool {
-    let denies = |it: &&Statement| it.name == "deny" && it.args.peek() == ["all"];
-    match location.scope.own().any_of(&["return", "rewrite", "if"]).first() {
-        _ if location.kind == Kind::Wider => true,
-        Some(step) => {
-            step.name == "return" && step.args.peek().first().is_some_and(|status| status.starts_with('4'))
-        }
-        None => {
-            location.scope.all(&["allow", "deny"]).first().is_some_and(denies)
-                && location.scope.get("satisfy").is_none()
-        }
-    }
-}
-
-/// The script to which the only directive of a named location leads all requests.
-fn rewritten_to(rewrite: &Statement) -> Option<Fallback<'_>> {
-    let ([pattern, uri] | [pattern, uri, _]) = rewrite.args.peek() else { return None };
-    let is_internal = rewrite.args.peek().get(2).is_none_or(|flag| flag == "last");
-    let takes_all = PathTest::from_regex(pattern, false)? == PathTest::Prefix("/".to_owned());
-    let fallback = Fallback::of(uri).filter(|it| it.path == uri)?;
-    // Unlike `try_files`, `rewrite` keeps the query.
-    (rewrite.name == "rewrite" && is_internal && takes_all).then_some(Fallback { query: None, ..fallback })
 }
 
 /// The path of a file below the location's directory, given its URI.

@@ -6,10 +6,11 @@
 use super::{Mapping, root_of};
 use crate::draft::Value;
 use crate::nginx::http::conditions::{Conditions, Test};
-use crate::nginx::http::fastcgi::{self, Fallback, Program, Split};
+use crate::nginx::http::fastcgi::{self, Program, Split};
 use crate::nginx::http::locations::Route;
 use crate::nginx::http::pages;
 use crate::nginx::http::patterns::PathTest;
+use crate::nginx::http::phases::redirects::{self, End};
 use crate::nginx::http::phases::{Logins, NOT_FOUND, NewPath, Writer};
 use crate::nginx::http::rules::Action;
 use crate::nginx::http::search::Paths;
@@ -24,7 +25,7 @@ impl<'a> Writer<'_, 'a> {
     /// The error is the cause of the loss.
     pub(in crate::nginx::http::phases) fn add_scripts(
         &mut self,
-        when: &Conditions,
+        (when, end): (&Conditions, &End),
         route: &Route<'a>,
         rewritten: Option<&NewPath>,
         logins: &Logins,
@@ -37,15 +38,18 @@ impl<'a> Writer<'_, 'a> {
             .ok_or("the destination has no translation")?;
         let mut params = program.params(scope, self.constants, &mut self.context.notes);
         let own_root = fastcgi::root(scope, self.constants);
-        let mut root = program.remote.clone();
         let mut narrowed = Some(when.clone());
         let requests = Paths::of(when).routed_to(route, self.routes, "");
 
         let mut is_local = program.remote.is_none() || program.tests_file;
         if let Some(script) = &program.fixed {
-            is_local = false;
+            // Only a node that has the script can resolve the links that lead to it.
+            is_local = program.resolves_links && program.remote.is_none();
             action.set("scripts", script);
             action.set("fallback", script);
+            if is_local {
+                action.set("try_files", vec![script]);
+            }
             let has_split = program.split != Split::ByServer;
             let names_script = requests.without(&PathTest::Segments(script.clone()).regex()).is_empty();
             if rewritten.is_none() && !(has_split && names_script) {
@@ -56,6 +60,8 @@ impl<'a> Writer<'_, 'a> {
                 }
                 params.entry("SCRIPT_NAME".to_owned()).or_insert_with(|| "{path}".into());
             }
+        } else if let Some(NewPath { script: Some(script), .. }) = rewritten {
+            action.set("scripts", script);
         } else if let Some(NewPath { to, .. }) = rewritten {
             action.set("scripts", script_in(to, &program).ok_or(NO_EXTENSION)?);
         } else if program.extensions.is_empty() {
@@ -67,40 +73,42 @@ impl<'a> Writer<'_, 'a> {
             action.set("scripts", Value::list(program.extensions.iter().map(|it| format!("**.{it}"))));
             narrowed = self.narrow_to_scripts(when, requests, &program);
         }
-        if let Some(fallback) = self.own_fallback(when, route)? {
+        let is_redirected = rewritten.is_some_and(|it| it.script.is_some());
+        is_local &= !is_redirected;
+        if let Some(fallback) = self.own_fallback((when, end), route)?.filter(|_| rewritten.is_none()) {
             action.set("fallback", fallback);
         }
-        if program.fixed.is_none() {
+        if is_redirected {
+            action.keys.retain(|(key, _)| *key != "fallback" && *key != "try_files");
+        }
+        if program.fixed.is_none() || is_redirected {
             action.set("try_files", vec!["{path}"]);
         }
         let mut sources = vec![statement.directive, program.pass.directive];
-        if is_local {
-            let directory = root_of(route).ok_or(NO_DIRECTORY)?;
-            let mapping = self.mapping(directory, narrowed.as_ref().unwrap_or(when), route, rewritten);
-            // `SCRIPT_NAME` follows a `rewrite`.
-            let mapping =
-                mapping.filter(|it| directory.name == "root" || it.path.is_none()).ok_or(NO_DIRECTORY)?;
-            let holdings = self.holdings(directory, &mapping, route, rewritten);
-            let notes = &mut self.context.notes;
-            action
-                .keys
-                .extend(holdings.link_targets(directory, notes).map(|targets| ("link_targets", targets)));
-            if !program.tests_file
-                && holdings.tree.scripts.is_empty()
-                && !program.pass.arg(0).starts_with("unix:")
-            {
-                notes.different(program.pass.directive, "a script runs only if the node has it too; if only the servers do, replace `files` by `fastcgi.root`");
+        let local = if is_local {
+            self.local_scripts(narrowed.as_ref().unwrap_or(when), route, rewritten, &program)?
+        } else {
+            None
+        };
+        let root = if let Some((Mapping { when, directory: files, path }, link_targets)) = local {
+            action.keys.extend(link_targets.map(|targets| ("link_targets", targets)));
+            pages::keep(&files, self.context);
+            action.keys.insert(0, ("files", (&files).into()));
+            if path.is_some() && root_of(route).is_some_and(|root| root.name == "alias") {
+                params.entry("SCRIPT_NAME".to_owned()).or_insert_with(|| "{path}".into());
             }
-            let Mapping { when, directory: files, path } = mapping;
-            self.context.draft.step(pages::keep_step(&files));
-            action.keys.insert(0, ("files", files.into()));
             path.into_iter().for_each(|path| path.apply(&mut action));
             narrowed = narrowed.and(Some(when));
-            sources.push(directory.directive);
+            sources.extend(root_of(route).map(|root| root.directive));
+            program.root(&files).map(str::to_owned)
         } else {
-            root = Some(root.or(own_root).ok_or(NO_DIRECTORY)?);
+            if program.resolves_links && is_redirected {
+                let how = "after a `rewrite`, the script's directory keeps its links; reload the pool when a deployment switches one";
+                self.context.notes.different(program.pass.directive, how);
+            }
             rewritten.cloned().into_iter().for_each(|path| path.apply(&mut action));
-        }
+            Some(program.remote.clone().or(own_root).ok_or(NO_DIRECTORY)?)
+        };
         action.keys.extend(Program::settings(root.as_deref(), params).map(|settings| ("fastcgi", settings)));
         logins.apply(&mut action);
         if let Some(narrowed) = narrowed {
@@ -108,6 +116,30 @@ impl<'a> Writer<'_, 'a> {
         }
         self.add_not_found(when, route);
         Ok(())
+    }
+
+    /// The directory in which the node finds the scripts, and its `link_targets`; `None` if only the servers have them.
+    fn local_scripts(
+        &mut self,
+        when: &Conditions,
+        route: &Route<'a>,
+        rewritten: Option<&NewPath>,
+        program: &Program<'_>,
+    ) -> Result<Option<(Mapping, Option<Value>)>, &'static str> {
+        let root = root_of(route).ok_or(NO_DIRECTORY)?;
+        // `SCRIPT_NAME` follows a `rewrite`. It can be set instead, unless a `PATH_INFO` may follow it.
+        let is_whole = route.statement.args.peek().last().is_some_and(|pattern| pattern.ends_with("php)$"));
+        let mapping = self.mapping(root, when, route, rewritten);
+        let mapping =
+            mapping.filter(|it| root.name == "root" || it.path.is_none() || is_whole).ok_or(NO_DIRECTORY)?;
+        let holdings = self.holdings(root, &mapping, route, rewritten);
+        let needs_files = program.tests_file || program.resolves_links || root.name != "root";
+        if !needs_files && holdings.tree.scripts.is_empty() && !program.pass.arg(0).starts_with("unix:") {
+            let how = "only the servers seem to have the scripts, so none runs in a directory with a dot in its name";
+            self.context.notes.different(program.pass.directive, how);
+            return Ok(None);
+        }
+        Ok(Some((mapping, holdings.link_targets(root, &mut self.context.notes))))
     }
 
     /// Refuses those `requests` of a location that name no script. Returns the conditions for the paths in which Cygnet finds
@@ -160,28 +192,31 @@ impl<'a> Writer<'_, 'a> {
     }
 
     /// The script of this location that its `try_files` runs in place of a missing one.
-    fn own_fallback(&mut self, when: &Conditions, route: &Route<'a>) -> Result<Option<String>, &'static str> {
-        const OTHER_FILES: &str =
-            "Cygnet tests only the script that it runs; write `try_files $fastcgi_script_name =404`";
+    fn own_fallback(
+        &mut self,
+        (when, end): (&Conditions, &End),
+        route: &Route<'a>,
+    ) -> Result<Option<String>, &'static str> {
         let Some(try_files) = route.scope.own().get("try_files") else { return Ok(None) };
-        let mut words: Vec<_> = try_files.args.words_from(0).iter().map(String::as_str).collect();
-        if !matches!(words[..], ["$uri" | "$fastcgi_script_name", ..]) {
-            return Err(OTHER_FILES);
-        }
-        words.retain(|word| !matches!(*word, "$uri" | "$uri/" | "$fastcgi_script_name"));
-        let fallback = match words[..] {
-            ["=404"] => None,
-            [file, "=404"] => Some(Fallback::of(file).filter(|it| it.path == file).ok_or(OTHER_FILES)?),
-            [uri] => Some(
-                Fallback::of(uri).filter(|it| it.query.is_none() && !it.has_path_info).ok_or(OTHER_FILES)?,
-            ),
-            _ => return Err(OTHER_FILES),
-        };
-        if let Some(Fallback { path, .. }) = fallback {
-            let target = self.route_of(&when.with_path(PathTest::Exact(path.to_owned())));
-            target.filter(|it| std::ptr::eq(it.statement, route.statement)).ok_or(OTHER_FILES)?;
+        let words = try_files.args.words_from(0);
+        let is_script = |word: &&String| matches!(word.as_str(), "$uri" | "$uri/" | "$fastcgi_script_name");
+        if !words.first().is_some_and(|first| is_script(&first)) {
+            return Err(
+                "Cygnet tests only the script that it runs; write `try_files $fastcgi_script_name =404`",
+            );
         }
         self.context.notes.translated(try_files.directive);
+        let fallback = match words[..words.len() - 1].iter().find(|word| !is_script(word)) {
+            // A file among the candidates runs with the request's own query.
+            Some(file) => End::of_rewrite("^", file).fallback(),
+            None if end.uri == redirects::NOT_FOUND => return Ok(None),
+            None => end.fallback(),
+        };
+        let is_own = |runner: &Route<'_>| std::ptr::eq(runner.statement, route.statement);
+        let fallback = fallback.filter(|it| self.runner_of(it, when).is_some_and(is_own));
+        if fallback.is_none() {
+            self.context.notes.lost(try_files.directive, "a missing script gets status 404");
+        }
         Ok(fallback.map(|it| it.value()))
     }
 }
