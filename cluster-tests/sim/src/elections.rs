@@ -14,7 +14,7 @@ use cygnet_ha::vip::core::{
 use cygnet_ha::vip::election::vrrp::PRIORITY_RESIGNS;
 use cygnet_ha::vip::holder::Holder;
 use cygnet_ha::vip::peers::message::PeerMessage;
-use cygnet_ha::vip::ranking::LostServices;
+use cygnet_ha::vip::ranking::fitness::Fitness;
 use cygnet_ha::vip::watch::{WatchSettings, Watcher};
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_netlink::guard::NoticeHash;
@@ -281,9 +281,9 @@ impl Elections {
         self.input(local, Input::Cluster(nodes));
     }
 
-    /// Feeds the services that the node has lost, and whether the cluster link is down.
-    pub fn notice(&mut self, local: Time, lost: LostServices, cut_off: bool) {
-        self.input(local, Input::Lost(lost));
+    /// Feeds the results of the node's checks, and whether the cluster link is down.
+    pub fn notice(&mut self, local: Time, fitness: Fitness, cut_off: bool) {
+        self.input(local, Input::Fitness(fitness));
         self.input(local, Input::CutOff(cut_off));
     }
 

@@ -6,6 +6,7 @@ use cygnet_base::time::Time;
 use cygnet_ha::consensus::Core;
 use cygnet_ha::consensus::store::Epoch;
 use cygnet_ha::state::Members;
+use cygnet_ha::vip::ranking::fitness::CheckResult;
 
 use crate::clock::Clock;
 use crate::daemon::Daemon;
@@ -60,6 +61,8 @@ pub struct Machine {
     pub lost: usize,
     /// The same for the second address, if that is independent.
     pub lost_mail: usize,
+    /// Further checks that have not passed. Only scenarios set them.
+    pub results: Vec<CheckResult>,
     /// The link towards servers and other nodes is down, and the kernel reports that.
     pub unplugged: bool,
     pub powered: bool,
@@ -109,6 +112,7 @@ impl Machine {
             wish: Intent { ready: true, priority: None },
             lost: 0,
             lost_mail: 0,
+            results: Vec::new(),
             unplugged: false,
             powered: true,
             paused: None,

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use cygnet_ha::vip::ranking::{LostServices, RANK_LOW};
+use cygnet_ha::vip::ranking::RANK_LOW;
+use cygnet_ha::vip::ranking::fitness::{AddressFitness, Check, CheckResult, CheckState, Fitness, Subject};
 use cygnet_netlink::guard::NoticeHash;
 
 use crate::faults::Ending;
@@ -26,6 +27,12 @@ const MESSAGE_LATENCY: Duration = Duration::from_micros(300);
 /// After this long without a change, the address is on a node that serves as much as any. That takes [`NOTICE_MS`], 2
 /// s until a peer's status is stale, 3 s until a holder yields or 5 s until a standby is settled, and some intervals.
 const SERVED_WITHIN: Duration = Duration::from_secs(12);
+
+/// The result of a service whose servers a node does not reach.
+#[must_use]
+pub fn without_servers(service: String) -> CheckResult {
+    CheckResult { subject: Subject::Service(service), check: Check::Servers, state: CheckState::Fails }
+}
 
 impl World {
     /// A node, or each, does not reach the servers of some services.
@@ -101,17 +108,18 @@ impl World {
         }
         let (lost, unplugged, local) = (machine.lost, machine.unplugged, machine.clock.at(now));
         if let Some(elections) = &mut machine.elections {
-            let mut services = LostServices {
-                all: (0..lost).map(|it| format!("s{it}")).collect(),
-                ..LostServices::default()
-            };
+            let lost = (0..lost).map(|it| without_servers(format!("s{it}")));
+            let www: Vec<_> = lost.chain(machine.results.iter().cloned()).collect();
+            let mut fitness = Fitness::new(&www);
             if is_independent {
-                let mail = (0..machine.lost_mail).map(|it| format!("m{it}"));
-                services.by_vip =
-                    [("www".into(), services.all.clone()), ("mail".into(), mail.clone().collect())].into();
-                services.all.extend(mail);
+                let mail: Vec<_> =
+                    (0..machine.lost_mail).map(|it| without_servers(format!("m{it}"))).collect();
+                fitness.all = AddressFitness::of(www.iter().chain(&mail));
+                fitness.by_vip =
+                    [("www".into(), AddressFitness::of(&www)), ("mail".into(), AddressFitness::of(&mail))]
+                        .into();
             }
-            elections.notice(local, services, unplugged);
+            elections.notice(local, fitness, unplugged);
         }
         // The node may not have turned since its clock was changed.
         self.wake_vip(node);

@@ -314,7 +314,7 @@ fn step_ca_issues_by_the_second_challenge_and_for_the_names_that_it_can_validate
         ensure!(authority.is_trusted("www.test")?, "the site has lost its certificate");
         trusted("shop.test")?;
         let shown = until(LIMIT, "the verdict DOWN", || {
-            let shown = String::from_utf8(all.node("lb2")?.command(&["status"])?.stdout)?;
+            let shown = String::from_utf8(all.node("lb2")?.command(&["status", "-o", "wide"])?.stdout)?;
             Ok(shown.starts_with("DOWN").then_some(shown))
         })?;
         ensure!(shown.contains("gone.test: The server could not connect"), "{shown}");

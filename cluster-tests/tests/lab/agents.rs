@@ -99,7 +99,7 @@ fn a_server_follows_its_agent_and_keeps_its_connections() -> Result<()> {
         agent.send("down # for a release\n");
         wait_for(&solo, "drained", &json!({ "percent": 25, "withdrawn_by": "down" }))?;
         wait::until(LIMIT, "the status to name the failure", || {
-            let status = String::from_utf8(solo.command()?.arg("status").output()?.stdout)?;
+            let status = String::from_utf8(solo.command()?.args(["status", "-o", "wide"]).output()?.stdout)?;
             Ok((status.starts_with("DEGRADED") && status.contains("agent reports")).then_some(()))
         })?;
         agent.send("up");

@@ -118,7 +118,7 @@ fn a_database_that_trusts_the_nodes_gets_a_warning_until_it_requires_the_passwor
         let all = Deployed::start(pair, POSTGRESQL)?;
         all.agree("primary", ["up", "down"])?;
         let warns = || -> Result<bool> {
-            let status = String::from_utf8(all.nodes[0].command(&["status"])?.stdout)?;
+            let status = String::from_utf8(all.nodes[0].command(&["status", "-o", "wide"])?.stdout)?;
             Ok(status.contains("logs in at pg1 without a password"))
         };
         let vip = VIP.to_string();

@@ -88,7 +88,7 @@ fn start() -> Result<(CygnetPair, Standing)> {
 fn status_says(all: &CygnetPair, node: &str, text: &str) -> Result<()> {
     let mut last = String::new();
     let found = until(2 * LIMIT, &format!("the status of {node} to say {text:?}"), || {
-        last = String::from_utf8(all.node(node)?.command(&["status"])?.stdout)?;
+        last = String::from_utf8(all.node(node)?.command(&["status", "-o", "wide"])?.stdout)?;
         Ok(last.contains(text).then_some(()))
     });
     found.context(last)
@@ -147,7 +147,7 @@ fn told(all: &CygnetPair, node: &str) -> Result<()> {
 
 fn all_told(all: &CygnetPair, node: &str, count: u32) -> Result<()> {
     until(LIMIT, &format!("the connections of {node} to be known"), || {
-        let status = all.node(node)?.json(&["status"])?;
+        let status = all.node(node)?.json(&["status", "-o", "wide"])?;
         let connections = &status["forward"]["connections"];
         let all_known = connections["nodes"][0]["knows_all"] == true;
         Ok((connections["own"].as_u64() >= Some(u64::from(count)) && all_known).then_some(()))

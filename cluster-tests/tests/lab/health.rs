@@ -154,7 +154,7 @@ fn a_locally_failed_check_moves_the_address_only_to_a_node_with_more_servers() -
         ensure!(shown.contains("down from here, up from lb2: no "), "{shown}");
         let shown = checked.said("lb2", &["server", "list"])?;
         ensure!(shown.contains("ready (up from here, down from lb1)"), "{shown}");
-        let status = checked.said("lb1", &["status"])?;
+        let status = checked.said("lb1", &["status", "-o", "wide"])?;
         ensure!(status.contains("server backend1 is down from here, up from lb2"), "{status}");
         // One server is enough to serve: no reason to move.
         holds_for(Duration::from_secs(6), "lb1 holds the address", || {

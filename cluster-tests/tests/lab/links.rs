@@ -146,7 +146,8 @@ fn a_node_with_a_silently_failed_client_port_leaves_the_address_to_the_other() -
             })?;
             all.holder_is(other)?;
             unmoved(&all, other)?;
-            let status = String::from_utf8_lossy(&all.node(cut)?.command(&["status"])?.stdout).into_owned();
+            let status = String::from_utf8_lossy(&all.node(cut)?.command(&["status", "-o", "wide"])?.stdout)
+                .into_owned();
             ensure!(status.contains("no packets come"), "{status}");
             all.pair.lab.heal_port(cut, FRONT)?;
         }

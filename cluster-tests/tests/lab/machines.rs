@@ -198,7 +198,7 @@ fn the_standby_lists_counts_and_ends_the_sessions_of_old_processes_on_the_holder
         let waited = all.node("lb2")?.command(&["server", "drain", "renamed", "--wait=0"])?;
         let out = String::from_utf8_lossy(&waited.stdout);
         ensure!(waited.status.code() == Some(7) && out.contains("3 connections through lb1"), "{waited:?}");
-        let status = run(&all, "lb2", &["status"])?;
+        let status = run(&all, "lb2", &["status", "-o", "wide"])?;
         ensure!(status.contains("3 connections)"), "{status}");
 
         let listed = run(&all, "lb2", &["connections", "list", "--server", "renamed"])?;

@@ -252,7 +252,7 @@ fn a_cluster_is_down_if_one_balancer_dies_while_the_other_fetches_the_log() -> R
         for name in ["lb1", WITNESS] {
             let mut status = String::new();
             let is_down = wait::until(2 * LIMIT, &format!("{name} to report the outage"), || {
-                status = said(&all.node(name)?.command(&["status"])?);
+                status = said(&all.node(name)?.command(&["status", "-o", "wide"])?);
                 Ok((status.starts_with("DOWN") && status.contains("lb1 may not vote")).then_some(()))
             });
             is_down.context(status)?;
@@ -276,7 +276,7 @@ fn a_node_runs_no_configuration_from_a_log_that_it_has_fetched_in_part() -> Resu
             all.restart("lb1")?;
             let node = all.node("lb1")?;
             wait_for_part_of_the_log(node)?;
-            let status = said(&node.command(&["status"])?);
+            let status = said(&node.command(&["status", "-o", "wide"])?);
             ensure!(status.contains("no configuration until it has fetched the log"), "{status}");
             all.holder_is("lb2")?;
             all.node_mut("lb1")?.stop()?;

@@ -26,7 +26,7 @@ pub(super) fn firewall(node: &str, hook: &str, rules: &str) -> Result<()> {
 }
 
 pub(super) fn status(node: &Cygnet) -> Result<String> {
-    Ok(String::from_utf8(node.command(&["status"])?.stdout)?)
+    Ok(String::from_utf8(node.command(&["status", "-o", "wide"])?.stdout)?)
 }
 
 pub(super) fn wait_for(node: &Cygnet, texts: &[&str]) -> Result<()> {
@@ -75,6 +75,39 @@ fn a_closed_standby_is_named_and_a_closed_holder_yields() -> Result<()> {
         let total = &lb1.get("/v1/status")?["services"][0]["total"];
         ensure!(*total == 1, "probes count as clients: {total}");
         Ok(())
+    })
+}
+
+#[test]
+fn a_preferred_node_waits_for_its_path_test_after_a_start_and_after_a_drain() -> Result<()> {
+    enter::lab(|| {
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+        serve_one_client()?;
+        let stays_away = |all: &CygnetPair| {
+            wait::until(LIMIT, "the finding", || {
+                ensure!(all.pair.lab.holders(VIP)? == ["lb2"], "lb1 has taken the address");
+                let why = String::from_utf8(all.node("lb2")?.command(&["why"])?.stdout)?;
+                Ok(why
+                    .contains("lb1 takes it from no working node: the path test for web fails")
+                    .then_some(()))
+            })
+        };
+        // The other node's own probes pass.
+        let close = || firewall("lb1", "input", &format!("tcp dport 80 ip saddr {MANY_CLIENTS} drop"));
+        all.node_mut("lb1")?.stop()?;
+        all.holder_is("lb2")?;
+        serve_one_client()?;
+        close()?;
+        all.restart("lb1")?;
+        stays_away(&all)?;
+        firewall("lb1", "input", "accept")?;
+        wait_for(all.node("lb1")?, &["OK ", "active=lb1"])?;
+
+        all.node("lb1")?.json(&["node", "drain", "--yes"])?;
+        wait_for(all.node("lb1")?, &["active=lb2"])?;
+        close()?;
+        all.node("lb1")?.json(&["node", "ready"])?;
+        stays_away(&all)
     })
 }
 

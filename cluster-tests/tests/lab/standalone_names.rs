@@ -74,7 +74,7 @@ fn a_start_a_reload_and_a_failed_connect_resolve_again_and_a_missing_name_costs_
         let sites = [("blog", "blog.lab.test:3000"), ("shop", "shop.lab.test:3000")];
         let mut node = serve(&sites)?;
         serves(&node, "blog", "one")?;
-        let status = String::from_utf8(cygnet(&["status"])?.output()?.stdout)?;
+        let status = String::from_utf8(cygnet(&["status", "-o", "wide"])?.output()?.stdout)?;
         ensure!(status.contains("no site has unknown.test"), "{status}");
 
         dns.set_records("blog 600 A 172.18.0.2")?;

@@ -135,7 +135,7 @@ fn a_session_resumes_on_the_other_node_after_a_rotation_and_a_restart() -> Resul
         ensure!(resumed("lb2")? == [true, true], "the keys are in the log");
         rotate(&all, 3)?;
         ensure!(resumed("lb2")? == [false, false], "who has had the keys rotated twice gets rid of the old");
-        let status = String::from_utf8(all.node("lb1")?.command(&["status"])?.stdout)?;
+        let status = String::from_utf8(all.node("lb1")?.command(&["status", "-o", "wide"])?.stdout)?;
         ensure!(
             status.contains("session tickets: key 3 of the cluster for") && status.contains("key 2 is still"),
             "{status}"

@@ -92,7 +92,7 @@ fn repeated_upgrades_lose_and_fail_no_connection() -> Result<()> {
             .filter_map(|one| one["connections"].as_u64())
             .sum();
         ensure!(left >= sessions as u64, "{sessions} sessions began before: {}", shown["before"]);
-        let text = all.node("lb1")?.command(&["status"])?;
+        let text = all.node("lb1")?.command(&["status", "-o", "wide"])?;
         let text = String::from_utf8_lossy(&text.stdout).into_owned();
         ensure!(text.contains("connections go on in the old process"), "{text}");
         let report = probe.finish()?;

@@ -333,7 +333,7 @@ pub(super) fn state_cell(server: &ServerView, ready: Option<Colour>) -> Cell {
         (Admin::Ready, Some(_)) if server.is_usable() => Cell::coloured("ready", Colour::Warning),
         (Admin::Ready, Some(_)) => {
             let word = match (&server.source_problem, server.blacklisted_ms) {
-                _ if server.is_unresolved() => "no address",
+                _ if server.is_unresolved => "no address",
                 (Some(_), _) => "no source",
                 (None, Some(_))
                     if server.silence.is_none() && !server.check.as_ref().is_some_and(CheckView::is_down) =>
@@ -355,7 +355,7 @@ pub(super) fn describe_problem(server: &ServerView) -> Option<(String, String)> 
     }
     if let Some(problem) = &server.source_problem {
         let description =
-            if server.is_unresolved() { problem.clone() } else { format!("no source: {problem}") };
+            if server.is_unresolved { problem.clone() } else { format!("no source: {problem}") };
         return Some((problem.clone(), description));
     }
     let reason = server.check.as_ref().and_then(|check| check.reason.clone()).unwrap_or_default();

@@ -73,7 +73,10 @@ fn why_not_up(server: &ServerView) -> Option<String> {
         {
             Some(check.describe())
         }
-        (Health::Up, _) => server.blacklisted_ms.map(|_| "blacklisted".to_owned()),
+        // Only traffic can show that a UDP server without a check is up, and this node may get none.
+        (Health::Up, _) | (Health::Unchecked, None) => {
+            server.blacklisted_ms.map(|_| "blacklisted".to_owned())
+        }
         (health, _) => Some(health.word().to_owned()),
     }
 }

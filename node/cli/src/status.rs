@@ -18,7 +18,7 @@ use cygnet_daemon::reporting::status::{Status, spread_role};
 use cygnet_daemon::types::facts::{CertificateFacts, MemberFacts, ServiceFacts};
 use cygnet_daemon::types::findings::{Reason, Verdict};
 use cygnet_daemon::types::upgrade::OldProcessView;
-use cygnet_daemon::types::verdict::Evidence;
+use cygnet_daemon::types::verdict::{BanFacts, Evidence};
 
 /// Number of reasons that fit on a screen; `-o wide` shows all.
 const REASONS_SHOWN: usize = 8;
@@ -62,11 +62,12 @@ pub(super) fn verdict_colour(verdict: Verdict) -> Colour {
     }
 }
 
-/// Writes the verdict with its first reasons.
+/// Writes the verdict with its first causes, or with `-o wide` its first reasons.
 pub(super) fn verdict(status: &Status, shown: usize, screen: &mut Screen<'_>) -> std::io::Result<()> {
     let verdict = screen.paint(&status.verdict.to_string(), Some(verdict_colour(status.verdict)));
     writeln!(screen.out, "{verdict}  {}", super::output::printable(&status.summary))?;
-    for Reason { verdict, what, remedy } in status.reasons.iter().take(shown) {
+    let reasons = if screen.is_wide() { status.reasons.clone() } else { status.causes() };
+    for Reason { verdict, what, remedy } in reasons.iter().take(shown) {
         // Notes do not change the verdict. With the label "OK" they would be overlooked.
         let (word, colour) = match verdict {
             Verdict::Ok => ("NOTE".to_owned(), Colour::Warning),
@@ -75,7 +76,7 @@ pub(super) fn verdict(status: &Status, shown: usize, screen: &mut Screen<'_>) ->
         let head = format!("  {}  ", screen.paint(&format!("{word:8}"), Some(colour)));
         screen.print_advice(&head, 12, what, remedy)?;
     }
-    if let Some(more @ 1..) = status.reasons.len().checked_sub(shown) {
+    if let Some(more @ 1..) = reasons.len().checked_sub(shown) {
         screen.line(&format!("  and {more} more: cygnet status -o wide"))?;
     }
     Ok(())
@@ -84,13 +85,13 @@ pub(super) fn verdict(status: &Status, shown: usize, screen: &mut Screen<'_>) ->
 fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std::io::Result<()> {
     // A pipe gets everything, for `grep`.
     let is_whole = screen.is_wide() || !screen.folds;
-    let shown = if is_whole { status.reasons.len() } else { REASONS_SHOWN };
+    let shown = if is_whole { usize::MAX } else { REASONS_SHOWN };
     verdict(status, shown, screen)?;
-    if !status.facts.is_one_machine() || screen.is_wide() {
+    if screen.is_wide() {
         screen.line("")?;
         screen.table(&member_table(status))?;
     }
-    if !status.facts.vips.is_empty() {
+    if screen.is_wide() && !status.facts.vips.is_empty() {
         screen.line("")?;
         screen.table(&vip::table(&status.facts.vips))?;
         vip::print_shares(&status.facts.vips, screen)?;
@@ -104,15 +105,35 @@ fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std
             screen.line(&format!("and {left_out} more: cygnet status -o wide"))?;
         }
     }
-    let soft = &status.facts.soft;
-    screen.line("")?;
-    for OldProcessView { pid, version, connections, since_ms } in &status.facts.before {
-        screen.line(&format!(
+    if screen.is_wide() {
+        return print_details(status, screen);
+    }
+    // Only what is unusual, and what the verdict does not say.
+    let mut lines = describe_old_processes(status);
+    lines.extend(status.facts.bans.map(BanFacts::describe));
+    if status.verdict == Verdict::Ok {
+        lines.extend(probes::status::doubts(&status.facts));
+    }
+    if !lines.is_empty() {
+        screen.line("")?;
+    }
+    lines.iter().try_for_each(|line| screen.line(line))
+}
+
+fn describe_old_processes(status: &Status) -> Vec<String> {
+    let describe = |OldProcessView { pid, version, connections, since_ms }: &OldProcessView| {
+        format!(
             "{connections} connections go on in the old process, {version} (pid {pid}), which was upgraded {} ago",
             age(*since_ms)
-        ))?;
-    }
-    for line in probes::status::lines(&status.facts) {
+        )
+    };
+    status.facts.before.iter().map(describe).collect()
+}
+
+fn print_details(status: &Status, screen: &mut Screen<'_>) -> std::io::Result<()> {
+    let soft = &status.facts.soft;
+    screen.line("")?;
+    for line in describe_old_processes(status).into_iter().chain(probes::status::lines(&status.facts)) {
         screen.line(&line)?;
     }
     if let Some(forward) = &status.facts.forward {
@@ -272,7 +293,7 @@ fn describe_expiry(certificate: &CertificateFacts) -> String {
     moment(u64::try_from(certificate.not_after).unwrap_or(0).saturating_mul(1000))
 }
 
-/// Whether the table of services has the totals of connections. With them, it is wider than 80 characters.
+/// Whether the table of services has the listeners and the totals of connections. With them, it is wider than 80 characters.
 #[derive(Clone, Copy)]
 pub(super) enum Totals {
     Always,
@@ -296,13 +317,13 @@ pub(super) fn services(
         services.sort_by_key(rank);
         services.truncate(shown);
     }
-    let [total, failed] = match totals {
-        Totals::Always => [">TOTAL", ">FAILED"],
-        Totals::OnlyWide => ["+>TOTAL", "+>FAILED"],
+    let [listen, total, failed] = match totals {
+        Totals::Always => ["LISTEN", ">TOTAL", ">FAILED"],
+        Totals::OnlyWide => ["+LISTEN", "+>TOTAL", "+>FAILED"],
     };
     let columns: [ColumnSpec<'_, &ServiceFacts>; 11] = [
         ("SERVICE", &|service| Cell::from(&service.name)),
-        ("LISTEN", &|service| match &service.listen[..] {
+        (listen, &|service| match &service.listen[..] {
             [first, more @ ..] if !wide && !more.is_empty() => Cell::from(format!("{first} +{}", more.len())),
             all => Cell::from(all.join(" ")),
         }),

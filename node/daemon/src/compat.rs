@@ -13,6 +13,7 @@ use crate::operations::configuration::ConfigManager;
 use crate::operations::configuration::change::on_nodes;
 use crate::shared::parsed;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
+use crate::types::report::NodeReport;
 
 /// The number of 0.5.0.
 const RELEASE_0_5: u32 = 19;
@@ -22,6 +23,11 @@ const RELEASE_0_5: u32 = 19;
 pub fn release_of(version: &str) -> u32 {
     let is_before = ["0.1.", "0.2.", "0.3.", "0.4."].iter().any(|start| version.starts_with(start));
     if is_before { RELEASE_0_5 - 1 } else { RELEASE_0_5 }
+}
+
+/// Whether a report has a fault with this text. That is how 0.5.0 says what [`NodeReport::lacks_daemon`] does.
+pub(crate) fn names_fault(report: &NodeReport, what: &str) -> bool {
+    report.conditions.iter().flat_map(|all| &all.local).any(|condition| condition.reason.what.contains(what))
 }
 
 /// How many services the refusal of an upgrade names. It must fit into one message.

@@ -37,6 +37,7 @@ const PURE: &[&str] = &[
     "node/daemon/src/features/verdict/judge.rs",
     "node/daemon/src/features/verdict/regulars.rs",
     "node/daemon/src/features/verdict/remedy.rs",
+    "node/daemon/src/features/verdict/served.rs",
     "node/daemon/src/features/verdict/service.rs",
     "node/daemon/src/features/verdict/site_test.rs",
     "node/daemon/src/features/verdict/status.rs",
@@ -185,8 +186,7 @@ const PURE: &[&str] = &[
 /// The files that may search a message, because its sender has only text: another node or version, a server, or a library.
 const TEXT_BOUNDARIES: &[&str] = &[
     "node/daemon/src/reporting/alerts/core.rs",
-    "node/daemon/src/types/report.rs",
-    "node/daemon/src/types/servers.rs",
+    "node/daemon/src/compat.rs",
     "node/cli/src/config/shared_files.rs",
     "node/traffic/src/health/protocol/",
     "node/traffic/src/tls/error.rs",

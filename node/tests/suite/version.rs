@@ -10,7 +10,7 @@ fn version_status_and_upgrade_show_the_commit_of_the_build() {
     let mut node = Node::new("");
     node.start();
     assert_eq!(node.cygnet(&["--version"]).out, format!("cygnet {version}\n"));
-    let status = node.cygnet(&["status"]).out;
+    let status = node.cygnet(&["status", "-o", "wide"]).out;
     assert!(status.contains(&format!("version {version}")), "{status}");
     let upgrade = node.cygnet(&["upgrade", "--dry-run"]).out;
     assert_eq!(upgrade.matches(version).count(), 2, "{upgrade}");

@@ -95,7 +95,7 @@ fn start_cygnet(lab: &Lab, setup: &Setup) -> Result<Nodes> {
 fn wait_for_path_tests(active: &Cygnet) -> Result<()> {
     let mut status = String::new();
     let verified = wait::until(START_DEADLINE, "the path tests of both nodes", || {
-        status = String::from_utf8_lossy(&active.command(&["status"])?.stdout).into_owned();
+        status = String::from_utf8_lossy(&active.command(&["status", "-o", "wide"])?.stdout).into_owned();
         let line = status.lines().find(|line| line.starts_with("probes: verified"));
         Ok(line.filter(|line| BALANCERS.iter().all(|node| line.contains(node))).map(drop))
     });

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cygnet_ha::spread::LogState;
 use cygnet_ha::vip::core::Input;
-use cygnet_ha::vip::ranking::LostServices;
+use cygnet_ha::vip::ranking::fitness::Fitness;
 
 use super::{Event, World};
 
@@ -63,7 +63,7 @@ impl World {
         if let Outage::Back(node) = outage {
             self.input(
                 node,
-                [Input::Lost(LostServices { all: ["web".to_owned()].into(), ..LostServices::default() })],
+                [Input::Fitness(Fitness::new(&[crate::servers::without_servers("web".to_owned())]))],
             );
         }
         self.follow_apply(outage);
@@ -147,7 +147,7 @@ impl World {
             self.at(self.now, event);
         }
         if let Outage::Back(node) = outage {
-            self.input(node, [Input::Lost(LostServices::default())]);
+            self.input(node, [Input::Fitness(Fitness::default())]);
         }
         self.follow_apply(outage);
         outage.frozen().into_iter().for_each(|node| self.input(node, []));

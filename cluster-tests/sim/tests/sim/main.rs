@@ -12,6 +12,7 @@ mod fitness;
 mod members;
 mod mutations;
 mod operations;
+mod preemption;
 mod primary;
 mod probes;
 mod races;

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_daemon::features::verdict::service::{Duty, Round, ServiceJudge};
-use cygnet_daemon::features::verdict::site_test::{Elsewhere, SiteTest};
+use cygnet_daemon::features::verdict::site_test::SiteTest;
 use cygnet_daemon::types::findings::Verdict;
 use cygnet_daemon::types::verdict::Level;
+use cygnet_ha::vip::ranking::fitness::Elsewhere;
 use cygnet_traffic::health::site_test::SiteTestResult;
 use cygnet_traffic::plan::Sample;
 
@@ -50,7 +51,7 @@ fn judge(case: Case, trace: &[Vec<Line>]) -> Changes {
             let result =
                 if case.fails_test(second) { SiteTestResult::Doubtful } else { SiteTestResult::Passed };
             if test.record(result(String::new())) {
-                test.compare(Elsewhere::DoesNotPass);
+                test.compare(Elsewhere::Fails);
             }
             judge.record_test(now, test.fails());
         }

@@ -76,7 +76,7 @@ kinds! {
     ServiceDown = "service-down", Some(Alert), Is("unavailable");
     /// Most clients of a service fail, or none is served, although no other condition explains it. See docs/reference/verdict.md.
     RequestsFail = "requests-fail", Some(Alert), Is("not serving clients");
-    /// A node has as many connections as its limit on open files allows, so new clients wait. The verdict is `DOWN`.
+    /// A node has as many connections as its limit on open files allows, so new clients wait.
     ConnectionLimit = "connection-limit", Some(Alert), Is("at the connection limit");
     /// A part of a node has failed, and clients or a failover may need that part. Examples are the guard process and the
     /// copying of forwarded connections. The text names the part.
@@ -115,7 +115,7 @@ kinds! {
     /// A quarter of the clients of a service or of one server fail, or the test of a site fails. See docs/reference/verdict.md.
     /// The server stays in use unless a health check or `max_fails` takes it out.
     ServerErrors = "server-errors", Some(Warning), Has("failing clients or a failing test");
-    /// A node cannot serve a service that the other one serves.
+    /// A node cannot serve a service that the other one serves, or it lacks source ports or room for uploads.
     CannotServe = "cannot-serve", Some(Warning), Is("not served by every node");
     /// A node cannot hold a virtual address, for example without its interface or after a failed rehearsal, and is not drained. See
     /// docs/pair/path-tests.md.
@@ -186,6 +186,39 @@ kinds! {
 }
 
 impl ConditionKind {
+    /// The verdicts that such a condition can give, for the manual.
+    #[must_use]
+    pub const fn verdicts(self) -> &'static str {
+        match self {
+            Self::NoServer
+            | Self::ServiceDown
+            | Self::ConnectionLimit
+            | Self::DeposedPrimary
+            | Self::NoHolder
+            | Self::TwoHolders
+            | Self::RouteLost => "`DOWN`",
+            Self::RequestsFail | Self::ClientsStalled => "`DOWN`; `DEGRADED` if too few clients fail",
+            Self::AddressConflict => "`DOWN`; `DEGRADED` if a removed node still serves the clients",
+            Self::RenewalFailed => "`DEGRADED`; `DOWN` without a valid certificate",
+            Self::CertificateExpiry => "`OK`, then `DEGRADED`, and `DOWN` once it has expired",
+            Self::NoConfig => "`DEGRADED`; `DOWN` if the cluster has one that no node runs",
+            Self::AddressMisplaced => "`DEGRADED`; `OK` for an address outside of all networks",
+            Self::FilesDiffer => "`DEGRADED`; `OK` for a page",
+            Self::ConfigUnapplied => "`OK`; `DEGRADED` if a standalone node refuses its files",
+            Self::NameUnresolved
+            | Self::ForeignRouter
+            | Self::RouteUnused
+            | Self::PathUnverified
+            | Self::Http3Impaired
+            | Self::ConfigOnTrial
+            | Self::CertificatesDiffer
+            | Self::ClockSkew
+            | Self::MachineDrained
+            | Self::InsecureLinks => "`OK`",
+            _ => "`DEGRADED`",
+        }
+    }
+
     /// The kind with this name.
     #[must_use]
     pub fn from_word(word: &str) -> Option<Self> {

@@ -158,6 +158,12 @@ impl EventLog {
         }
     }
 
+    /// Whether a fault exists now, for any item.
+    #[must_use]
+    pub fn is_open(&self, fault: &Fault) -> bool {
+        self.current_faults().keys().any(|(what, _)| *what == fault.what)
+    }
+
     /// The faults that exist now.
     #[must_use]
     pub fn open_faults(&self) -> Vec<OpenFault> {

@@ -59,7 +59,7 @@ use stop::Stop;
 use super::election::{Preemption, Reason};
 use super::peers::message::{PeerMessage, PeerStatus, Take};
 use super::peers::{Peers, STATUS_INTERVAL};
-use super::ranking::LostServices;
+use super::ranking::fitness::Fitness;
 use super::role::Role;
 use super::router::{FAILURES_MAX, PROBE_SPACING, Routers, preemption_grace};
 use super::shared::{Node, Stall};
@@ -115,7 +115,7 @@ impl VipCore {
             Input::Ready(readiness) => self.set_readiness(now, readiness),
             Input::Cluster(nodes) => self.set_peers(now, &nodes),
             Input::NoticeHash(hash) => self.status.set_notice_hash(hash),
-            Input::Lost(lost) => self.set_lost(now, lost),
+            Input::Fitness(fitness) => self.set_fitness(fitness),
             Input::Tunnel(peers) if peers == node.tunnel_peers => {}
             Input::Tunnel(peers) => {
                 node.tunnel_peers = peers;
@@ -227,7 +227,10 @@ impl VipCore {
             self.planner().begin(now, &request, None);
         }
         self.for_each_router(|router, node| router.apply_rank(now, node));
-        self.planner().move_to_preferred(now);
+        self.limit_preemption();
+        if self.ranker.may_give_way(&self.node) {
+            self.planner().move_to_preferred(now);
+        }
     }
 
     fn poll_spreads(&mut self, now: Time) {
@@ -247,7 +250,7 @@ impl VipCore {
     }
 
     fn send_status(&mut self, now: Time) {
-        self.status.send(now, &self.routers, self.ranker.lost(), &mut self.spreads, &mut self.node);
+        self.status.send(now, &self.routers, self.ranker.fitness(), &mut self.spreads, &mut self.node);
     }
 
     /// Sends the most urgent probe of all routers.
@@ -323,19 +326,10 @@ impl VipCore {
 
     /// Notifies every holder whether this node can serve, and whom it may preempt.
     fn set_readiness(&mut self, now: Time, readiness: Readiness) {
-        // A predecessor process that stays a standby would remove the address as stale.
-        let defers_preemption =
-            !readiness.allows_preemption() || self.ranker.lost().defers_preemption || self.has_predecessor();
+        self.node.readiness.clone_from(&readiness);
+        self.limit_preemption();
         for router in self.routers.iter_mut() {
             router.set_assignment(readiness.assignments.get(router.name()).cloned());
-            let preemption = if self.node.is_stopping {
-                Preemption::Never
-            } else if defers_preemption || router.holder().has_failed_rehearsal() {
-                Preemption::Deferred
-            } else {
-                Preemption::Allowed
-            };
-            router.holder_mut().limit_preemption(preemption);
             if readiness.ready && self.spreads.is_starting(router.name()) {
                 router.feed(now, &mut self.node, |holder| {
                     holder.ready(now, false, "it is joining the other nodes")
@@ -347,7 +341,6 @@ impl VipCore {
             }
         }
         self.node.peers.set_one_way(&readiness.one_way_peers);
-        self.node.readiness = readiness;
         self.node.mark_changed();
     }
 
@@ -356,11 +349,28 @@ impl VipCore {
         self.set_readiness(now, self.node.readiness.clone());
     }
 
-    fn set_lost(&mut self, now: Time, lost: LostServices) {
-        let affects_preemption = lost.defers_preemption != self.ranker.lost().defers_preemption;
-        self.ranker.set_lost(lost);
-        if affects_preemption {
-            self.repeat_readiness(now);
+    fn set_fitness(&mut self, fitness: Fitness) {
+        self.ranker.set_fitness(fitness);
+        self.limit_preemption();
+    }
+
+    /// Lets each standby preempt, unless it waits for a check or its process is not in charge.
+    fn limit_preemption(&mut self) {
+        // A predecessor process that stays a standby would remove the address as stale.
+        let has_predecessor = self.has_predecessor();
+        for router in self.routers.iter_mut() {
+            let preemption = if self.node.is_stopping {
+                Preemption::Never
+            } else if has_predecessor || self.ranker.wait(router, &self.node).is_some() {
+                Preemption::Deferred
+            } else {
+                Preemption::Allowed
+            };
+            let has_declined = router.holder().declines_to_preempt();
+            router.holder_mut().limit_preemption(preemption);
+            if router.holder().declines_to_preempt() != has_declined {
+                self.node.mark_changed();
+            }
         }
     }
 

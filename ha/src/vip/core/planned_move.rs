@@ -8,7 +8,6 @@ use cygnet_base::time::Time;
 use cygnet_base::vip::PRIORITY_OWNER;
 
 use super::spread::Spreads;
-use crate::vip::holder::NOT_HELD;
 use crate::vip::moves::PREPARE_MAX;
 use crate::vip::peers::message::PeerMessage;
 use crate::vip::ranking::MOVE_EVENT;
@@ -53,6 +52,12 @@ impl Planner<'_> {
             }
             open.add(if planned_moves.has_move(&vip) {
                 Err(NotMoved::unknown(vip, "it is being moved already"))
+            } else if self
+                .routers
+                .named(&vip)
+                .is_some_and(|it| !it.vip().is_active() && !it.vip().only_watches())
+            {
+                Err(NotMoved::not_held(vip))
             } else {
                 self.begin_move(now, &vip, request, ticket.is_some()).map_err(|why| NotMoved::stays(vip, why))
             });
@@ -148,7 +153,9 @@ impl Planner<'_> {
             }
             MoveStage::Taken => NotMoved::stays(vip, format!("it has come back from {to} at once")),
             MoveStage::Unknown(why) => NotMoved::unknown(vip, why),
-            MoveStage::Preparing(_) | MoveStage::Refused(_) if !is_here => NotMoved::unknown(vip, NOT_HELD),
+            MoveStage::Preparing(_) | MoveStage::Refused(_) if !is_here => {
+                NotMoved { unknown: true, ..NotMoved::not_held(vip) }
+            }
             MoveStage::Preparing(_) => {
                 NotMoved::stays(vip, format!("{to} did not take it within {} ms", timeout.as_millis()))
             }
@@ -171,11 +178,7 @@ impl Planner<'_> {
 
     /// Moves addresses to a peer with a higher priority, before that peer preempts this node and breaks their connections.
     pub(super) fn move_to_preferred(&mut self, now: Time) {
-        if self.node.is_stopping
-            || self.node.upgrade.is_under_way()
-            || !self.node.planned_moves.is_empty()
-            || !self.node.readiness.allows_preemption()
-        {
+        if self.node.is_stopping || self.node.upgrade.is_under_way() || !self.node.planned_moves.is_empty() {
             return;
         }
         let preferred: Vec<Option<u64>> =

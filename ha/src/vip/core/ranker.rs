@@ -1,6 +1,6 @@
 //! Ranks this node for each address or sync group ([`crate::vip::ranking`]).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use cygnet_base::events::Severity;
 use cygnet_base::names::FirstNames;
@@ -8,9 +8,11 @@ use cygnet_base::time::Time;
 use cygnet_base::vip::Mode;
 
 use crate::vip::peers::message::{PeerStatus, RouterStatus};
+use crate::vip::ranking::fitness::{AddressFitness, Check, CheckResult, CheckState, Fitness, Subject};
 use crate::vip::ranking::{
-    Cause, Comparison, Faults, LostServices, MOVE_EVENT, RankedPeer, Ranking, RankingView, Standing, rank,
+    Cause, Comparison, Faults, MOVE_EVENT, RankedPeer, Ranking, RankingView, Standing, rank,
 };
+use crate::vip::role::Role;
 use crate::vip::router::{Rank, Routers, VirtualRouter, worst_blocker};
 use crate::vip::shared::{MoveRequest, Node};
 use crate::vip::takeover::{Blocker, Shortfall};
@@ -18,7 +20,7 @@ use crate::vip::takeover::{Blocker, Shortfall};
 /// The inputs of the ranking that no other part of the core needs.
 #[derive(Default)]
 pub(super) struct Ranker {
-    lost: LostServices,
+    fitness: Fitness,
     /// The interfaces of all cluster links are down.
     is_cut_off: bool,
 }
@@ -26,17 +28,40 @@ pub(super) struct Ranker {
 /// The routers whose faults count together.
 struct Unit<'u> {
     members: Vec<&'u VirtualRouter>,
-    lost: &'u BTreeSet<String>,
+    fitness: &'u AddressFitness,
     blocker: Option<(&'u str, Blocker)>,
 }
 
 impl Ranker {
-    pub(super) fn lost(&self) -> &LostServices {
-        &self.lost
+    pub(super) fn fitness(&self) -> &Fitness {
+        &self.fitness
     }
 
-    pub(super) fn set_lost(&mut self, lost: LostServices) {
-        self.lost = lost;
+    pub(super) fn set_fitness(&mut self, fitness: Fitness) {
+        self.fitness = fitness;
+    }
+
+    /// The check for which this node waits before it takes an address from a working node; `None` if it may take it.
+    pub(super) fn wait(&self, router: &VirtualRouter, node: &Node) -> Option<CheckResult> {
+        if node.readiness.backlogs.is_last_resort {
+            return Some(CheckResult::pending(Subject::Node, Check::Configuration));
+        }
+        if router.holder().has_failed_rehearsal() {
+            let subject = Subject::Address(router.name().to_owned());
+            return Some(CheckResult { subject, check: Check::Takeover, state: CheckState::Fails });
+        }
+        // Between nodes that do not rank alike, the priorities already say which one is better.
+        let ranking = &router.rank().ranking;
+        let equals = ranking.peers.iter().filter(|(_, peer)| ranking.compare(peer) == Comparison::Equal);
+        let holder = equals
+            .filter_map(|(id, _)| node.peers.status(*id))
+            .find(|status| status.router(router.name()).is_some_and(|it| it.active));
+        self.fitness.of(router.name()).wait(holder.map(|status| &status.lost[..]))
+    }
+
+    /// Whether a priority alone may move an address away from this node.
+    pub(super) fn may_give_way(&self, node: &Node) -> bool {
+        self.fitness.may_give_way() && !node.readiness.backlogs.is_last_resort
     }
 
     pub(super) fn set_cut_off(&mut self, is_cut_off: bool) {
@@ -53,12 +78,13 @@ impl Ranker {
             let leader = members[0];
             let holds = members.iter().any(|member| member.vip().is_active());
             let blocker = worst_blocker(members.iter().copied());
-            let unit = Unit { lost: self.lost.of(leader.name()), blocker, members };
+            let unit = Unit { fitness: self.fitness.of(leader.name()), blocker, members };
             let ranking = unit.rank(node, node.peers.ready(now).filter(|_| !self.is_cut_off));
             let mut damper = leader.rank().damper;
             damper.is_confirmed = ranking.better().next().is_some_and(|(id, _)| {
-                let mut passed = unit.lost.iter().filter_map(|service| self.lost.passed_by.get(service));
-                passed.any(|peers| peers.contains(&node.peers.name(*id)))
+                let mut passed =
+                    self.fitness.passed_by.iter().filter(|(entry, _)| unit.fitness.has_lost(entry));
+                passed.any(|(_, peers)| peers.contains(&node.peers.name(*id)))
             });
             damper.update(now, &ranking, holds, contact);
             let is_movable = holds && leader.settings().mode == Mode::Hold && node.planned_moves.is_empty();
@@ -93,11 +119,14 @@ impl Ranker {
         let is_outranked = match damper.cause() {
             None => false,
             // The silent peer may be dead, and some services are better than none.
-            Some(Cause::Isolation) if peers.is_empty() => self.lost.unserved_vips.contains(router.name()),
+            Some(Cause::Isolation) if peers.is_empty() => self.fitness.of(router.name()).is_unserved,
             Some(_) => peers.iter().any(|peer| peer.comparison != Comparison::Worse),
         };
         let objection = node.why_unready().or(is_outranked.then_some(why)).map(str::to_owned);
-        RankingView { peers, objection }
+        let wait = self
+            .wait(router, node)
+            .filter(|_| router.vip().role() == Role::Standby && !router.vip().only_watches());
+        RankingView { peers, objection, wait }
     }
 }
 
@@ -105,7 +134,7 @@ impl Unit<'_> {
     fn rank<'p>(&self, node: &Node, peers: impl Iterator<Item = (u64, &'p PeerStatus)>) -> Ranking {
         let leader = self.members[0];
         let faults = Faults {
-            lost: self.lost.len(),
+            lost: self.fitness.lost().len(),
             backlog: node.readiness.backlogs.own,
             shortfall: self.blocker.as_ref().map_or(Shortfall::Nothing, |(_, blocker)| blocker.shortfall()),
         };
@@ -139,7 +168,7 @@ impl Unit<'_> {
         let own = ranking.own.faults;
         let Some((id, best)) = ranking.better().next() else {
             return (cause == Some(Cause::Isolation) && own.lost > 0).then(|| {
-                let lost = Vec::from_iter(self.lost);
+                let lost = Vec::from_iter(self.fitness.lost());
                 format!(
                     "this node cannot serve {}, and not every other node reports whether it can",
                     FirstNames(&lost)
@@ -149,7 +178,7 @@ impl Unit<'_> {
         if own.lost > best.faults.lost {
             let shared = &node.peers.status(*id)?.lost;
             let only_here: Vec<&String> =
-                self.lost.iter().filter(|name| shared.binary_search(name).is_err()).collect();
+                self.fitness.lost().filter(|name| shared.binary_search(name).is_err()).collect();
             return Some(format!(
                 "this node cannot serve {}, but {} can",
                 FirstNames(&only_here),

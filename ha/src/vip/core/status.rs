@@ -5,9 +5,10 @@ use cygnet_base::time::Time;
 use super::spread::Spreads;
 use crate::compat;
 use crate::spread::REPORT_INTERVAL;
-use crate::vip::peers::message::{Keeps, LOST_MAX, MACS_MAX, PeerMessage, PeerStatus};
+use crate::vip::peers::message::{Keeps, MACS_MAX, PeerMessage, PeerStatus};
 use crate::vip::peers::{STATUS_INTERVAL, STATUS_RETRY};
-use crate::vip::ranking::LostServices;
+use crate::vip::ranking::LOST_MAX;
+use crate::vip::ranking::fitness::Fitness;
 use crate::vip::role::Role;
 use crate::vip::router::{Routers, VirtualRouter, worst_blocker};
 use crate::vip::shared::Node;
@@ -58,7 +59,7 @@ impl StatusSender {
         &mut self,
         now: Time,
         routers: &Routers,
-        lost: &LostServices,
+        fitness: &Fitness,
         spreads: &mut Spreads,
         node: &mut Node,
     ) {
@@ -70,7 +71,7 @@ impl StatusSender {
             ready: node.why_unready().is_none(),
             reason: node.why_unready().unwrap_or(&node.readiness.reason).to_owned(),
             vips: routers.staying().map(|router| router.status(node)).collect(),
-            lost: lost.all.iter().take(LOST_MAX).cloned().collect(),
+            lost: fitness.all.lost().take(LOST_MAX).cloned().collect(),
             keeps: Some(Keeps { why_not: node.why_not_kept.clone(), udp_flows: compat::KEEPS_UDP_FLOWS }),
             moves: routers.iter().flat_map(|router| router.connections().move_ids()).collect(),
             is_upgrading: node.upgrade.is_under_way(),

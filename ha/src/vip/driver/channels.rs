@@ -14,7 +14,7 @@ use super::connections::Connections;
 use super::context::Cluster;
 use super::peer_link::SendMessage;
 use crate::vip::core::{MoveReply, MoveRequest, Readiness, RemainingConnections, SavedMove};
-use crate::vip::ranking::LostServices;
+use crate::vip::ranking::fitness::Fitness;
 use crate::vip::view::VipView;
 
 /// The initial settings of the driver.
@@ -64,7 +64,7 @@ pub(super) struct ThreadChannels {
     pub(super) cluster: watch::Receiver<Option<Arc<Cluster>>>,
     pub(super) messages: mpsc::Receiver<(u64, Vec<u8>)>,
     pub(super) requests: mpsc::Receiver<Request>,
-    pub(super) lost: watch::Receiver<LostServices>,
+    pub(super) fitness: watch::Receiver<Fitness>,
     pub(super) views: watch::Sender<Arc<Vec<VipView>>>,
     pub(super) known: Arc<ArcSwap<BTreeSet<IpAddr>>>,
     pub(super) has_rules: watch::Sender<()>,

@@ -19,7 +19,8 @@ use super::{kernel, run};
 use crate::spread::LogState;
 use crate::vip::assignment::{Assignment, Delivery};
 use crate::vip::core::{MoveReply, MoveRequest, NotMoved, Readiness, RemainingConnections, SavedMove};
-use crate::vip::ranking::{Backlogs, LostServices};
+use crate::vip::ranking::Backlogs;
+use crate::vip::ranking::fitness::Fitness;
 use crate::vip::view::VipView;
 
 /// The handle of the thread `vip`. Clones share it; when the last is dropped the thread gives up its addresses and
@@ -45,7 +46,7 @@ struct HandleChannels {
     cluster: watch::Sender<Option<Arc<Cluster>>>,
     messages: mpsc::Sender<(u64, Vec<u8>)>,
     requests: mpsc::Sender<Request>,
-    lost: watch::Sender<LostServices>,
+    fitness: watch::Sender<Fitness>,
 }
 
 impl VipHandle {
@@ -81,7 +82,8 @@ impl VipHandle {
             watch::channel(Readiness { reason: "starting".to_owned(), ..Readiness::default() });
         let (stop, stop_seen) = watch::channel(None);
         let (cluster, cluster_seen) = watch::channel(None);
-        let (lost, lost_seen) = watch::channel(LostServices::default());
+        let (fitness, mut fitness_seen) = watch::channel(Fitness::starting());
+        fitness_seen.mark_changed();
         let (messages, messages_received) = mpsc::channel(MESSAGE_QUEUE_MAX);
         let (requests, requests_received) = mpsc::channel(MESSAGE_QUEUE_MAX);
         let (publish, views) = watch::channel(Arc::new(Vec::new()));
@@ -97,14 +99,14 @@ impl VipHandle {
             cluster: cluster_seen,
             messages: messages_received,
             requests: requests_received,
-            lost: lost_seen,
+            fitness: fitness_seen,
             views: publish,
             known: Arc::clone(&known),
             has_rules,
             resets_due: order_resets,
             ceded_moves: cede_moves,
         };
-        let senders = HandleChannels { settings: vips, ready, stop, cluster, messages, requests, lost };
+        let senders = HandleChannels { settings: vips, ready, stop, cluster, messages, requests, fitness };
         (
             Self { senders: Arc::new(senders), views, known, ended, rules_ended, resets_due, ceded_moves },
             channels,
@@ -153,13 +155,6 @@ impl VipHandle {
             let changed = known.one_way_peers != peers;
             known.one_way_peers = peers;
             changed
-        });
-    }
-
-    /// While deferred, this node neither preempts nor gives way to a preferred node. It still takes an address that is moved to it, or that has no holder.
-    pub fn defer_preemption(&self, is_deferred: bool) {
-        self.senders.ready.send_if_modified(|known| {
-            std::mem::replace(&mut known.defers_preemption, is_deferred) != is_deferred
         });
     }
 
@@ -218,11 +213,11 @@ impl VipHandle {
         self.senders.cluster.send_replace(Some(Arc::new(cluster)));
     }
 
-    /// Sets the services that this node cannot serve. A node yields to a peer that can serve more.
-    pub fn set_lost_services(&self, lost: LostServices) {
-        self.senders.lost.send_if_modified(|old| {
-            let changed = *old != lost;
-            *old = lost;
+    /// Sets the results of this node's checks. Until the first call, it takes no address from a working node.
+    pub fn set_fitness(&self, fitness: Fitness) {
+        self.senders.fitness.send_if_modified(|old| {
+            let changed = *old != fitness;
+            *old = fitness;
             changed
         });
     }

@@ -526,9 +526,9 @@ impl Driver {
             }
             now = self.context.now();
         }
-        if self.channels.lost.has_changed().unwrap_or(false) {
-            let lost = self.channels.lost.borrow_and_update().clone();
-            self.input(Input::Lost(lost));
+        if self.channels.fitness.has_changed().unwrap_or(false) {
+            let fitness = self.channels.fitness.borrow_and_update().clone();
+            self.input(Input::Fitness(fitness));
         }
         if self.peer_link.clock.set(now, utc()).is_some() {
             self.input(Input::ClockSet);

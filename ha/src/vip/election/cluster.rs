@@ -22,7 +22,7 @@ pub enum Preemption {
     /// Those that the protocol and the settings allow.
     #[default]
     Allowed,
-    /// Only one that has demoted itself. Any other keeps the address, because its connections would break.
+    /// Only one that has demoted itself. Any other keeps the address, because this node waits for a check.
     Deferred,
     /// None, because this node stops, and would give the address up at once.
     Never,
@@ -39,9 +39,9 @@ impl Election {
         self.preempt_timer.preemption = preemption;
     }
 
-    /// Whether this router is a standby that defers preemption.
+    /// Whether this router is a standby whose preemption is limited.
     #[must_use]
-    pub fn defers_preemption(&self) -> bool {
+    pub fn is_preemption_limited(&self) -> bool {
         self.preempt_timer.preemption != Preemption::Allowed && self.role() == Role::Standby
     }
 

@@ -702,7 +702,7 @@ impl Holder {
     /// Whether this standby leaves the address to a holder of lower priority, for whatever reason.
     #[must_use]
     pub fn declines_to_preempt(&self) -> bool {
-        self.stands_back() || self.election.defers_preemption()
+        self.stands_back() || self.election.is_preemption_limited()
     }
 
     // A member of a sync group needs consent to take over, claims nothing before all members have their addresses, and

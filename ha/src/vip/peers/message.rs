@@ -6,9 +6,7 @@ use prost::Message as _;
 pub use super::move_message::WireMove;
 
 use crate::spread::report::Report;
-
-/// Maximum lost services that a status message names.
-pub const LOST_MAX: usize = 64;
+use crate::vip::ranking::LOST_MAX;
 
 /// Maximum length of texts and lists in a message; a longer one is invalid.
 const TEXT_MAX: usize = 1024;

@@ -1,20 +1,25 @@
 //! Ranks the nodes for one address or sync group; pure.
 //!
-//! [`rank`] compares the faults that the features report, and the [`Damper`] delays its result. Only differences count, so a
+//! The [`fitness`] of a node has the results of its checks. [`rank`] compares the faults of the nodes, and the [`Damper`] delays its result. Only differences count, so a
 //! fault that all nodes share moves nothing, and the last node never withdraws.
 
 mod damper;
+pub mod fitness;
 #[cfg(test)]
 mod tests;
 
 use std::cmp::{Ordering, Reverse};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 pub use damper::{BETTER_FOR, Cause, Contact, Damper, RANK_LOW, WORSE_FOR};
 
 use super::takeover::Shortfall;
+use fitness::CheckResult;
+
+/// Maximum lost services that a status message names.
+pub const LOST_MAX: usize = 64;
 
 /// The kind of the event in which a holder says why it moves an address.
 pub const MOVE_EVENT: &str = "hand-over";
@@ -128,29 +133,6 @@ pub struct Backlogs {
     pub is_last_resort: bool,
 }
 
-/// The services that this node cannot serve, although another node may.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LostServices {
-    /// All of them. They count for each address that is not in `by_vip`.
-    pub all: BTreeSet<String>,
-    /// Those behind an address or its sync group.
-    pub by_vip: BTreeMap<String, BTreeSet<String>>,
-    /// The addresses that have no other service.
-    pub unserved_vips: BTreeSet<String>,
-    /// The node may be worse than this list shows, as before its first results. It takes no address from a holder.
-    pub defers_preemption: bool,
-    /// For some of the services, the names of the peers that have passed their check since it failed here.
-    pub passed_by: BTreeMap<String, BTreeSet<String>>,
-}
-
-impl LostServices {
-    /// The services that count for an address.
-    #[must_use]
-    pub fn of(&self, vip: &str) -> &BTreeSet<String> {
-        self.by_vip.get(vip).unwrap_or(&self.all)
-    }
-}
-
 /// The ranking for an address, for the commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -159,6 +141,9 @@ pub struct RankingView {
     pub peers: Vec<RankedPeer>,
     /// Why this node should not hold the address; `None` if it may.
     pub objection: Option<String>,
+    /// The check for which this standby waits before it takes the address from a working node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait: Option<CheckResult>,
 }
 
 /// Another node in a [`RankingView`].

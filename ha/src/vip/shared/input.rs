@@ -19,7 +19,8 @@ use crate::vip::assignment::Assignment;
 use crate::vip::holder::{AdvertInterface, Link, Presence, Stray};
 use crate::vip::peers::message::PeerMessage;
 use crate::vip::peers::move_message::Hop;
-use crate::vip::ranking::{Backlogs, LostServices};
+use crate::vip::ranking::Backlogs;
+use crate::vip::ranking::fitness::Fitness;
 use crate::vip::takeover::Blocker;
 use crate::vip::watch::WatchEvent;
 
@@ -33,8 +34,6 @@ pub struct Readiness {
     pub reason: String,
     /// Why no address may be moved to this node yet, although it can serve; empty if one may.
     pub not_yet: String,
-    /// Forwarded connections would break in a move, so the node neither preempts nor gives way to a preferred node.
-    pub defers_preemption: bool,
     /// See [`crate::vip::driver::VipHandle::delay_reclaim`].
     pub delays_reclaim: bool,
     /// See [`crate::vip::driver::VipHandle::set_filtered`].
@@ -45,13 +44,6 @@ pub struct Readiness {
     /// The peers whose link works in one direction only. Their status may arrive, but no planned move with them succeeds.
     pub one_way_peers: BTreeSet<u64>,
     pub log: LogState,
-}
-
-impl Readiness {
-    /// Whether a priority alone may move an address to this node, or away from it.
-    pub(crate) fn allows_preemption(&self) -> bool {
-        !self.defers_preemption && !self.backlogs.is_last_resort
-    }
 }
 
 /// The state of a virtual router's interface.
@@ -118,8 +110,8 @@ pub enum Input {
     Cluster(Vec<PeerNode>),
     /// Identifies the death notice that this node's guard will send.
     NoticeHash(Vec<u8>),
-    /// The services that this node cannot serve.
-    Lost(LostServices),
+    /// The results of this node's checks.
+    Fitness(Fitness),
     /// The peers that the tunnel of moves reaches.
     Tunnel(BTreeSet<u64>),
     /// Whether the interfaces of all cluster links are down.

@@ -98,13 +98,16 @@ pub struct NotMoved {
     /// The address may have left this node all the same.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unknown: bool,
+    /// The address was not on this node any more, so nothing is left to move.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_not_held: bool,
 }
 
 impl NotMoved {
     /// An address that stays where it is.
     #[must_use]
     pub fn stays(vip: impl Into<String>, why: impl Into<String>) -> Self {
-        Self { vip: vip.into(), why: why.into(), unknown: false }
+        Self { vip: vip.into(), why: why.into(), unknown: false, is_not_held: false }
     }
 
     /// An address whose move has no known result.
@@ -115,14 +118,8 @@ impl NotMoved {
 
     /// An address that had left the node before its move could begin.
     #[must_use]
-    pub fn not_held(vip: String) -> Self {
-        Self::stays(vip, NOT_HELD)
-    }
-
-    /// Whether the address had left the node before its move could begin.
-    #[must_use]
-    pub fn is_not_held(&self) -> bool {
-        self.why == NOT_HELD
+    pub fn not_held(vip: impl Into<String>) -> Self {
+        Self { is_not_held: true, ..Self::stays(vip, NOT_HELD) }
     }
 }
 

@@ -141,7 +141,8 @@ fn status_shows_fewer_services_to_keep_its_verdict_on_the_screen() {
     let served = Served::start();
     {
         let facts = &mut served.node.world().facts;
-        let failing = |n: u32| (n < 7).then(|| format!("reason {n}").into());
+        let failing =
+            |n: u32| (n < 8).then(|| format!("reason {n}, which leaves no room for its remedy here").into());
         let service =
             |n| ServiceFacts { name: format!("web-{n}"), unable: failing(n), ..facts.services[0].clone() };
         facts.services = (0..50).map(service).collect();

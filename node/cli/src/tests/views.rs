@@ -126,17 +126,8 @@ fn status_starts_with_a_verdict() {
     let expected = "
         OK  active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync
 
-        NODE  ROLE     READY  CONFIG  CONNECTED  HEARD
-        lb1   active   yes    v41     yes        here
-        lb2   standby  yes    v41     yes        120ms
-
-        VIP  ADDRESS      INTERFACE  ROLE    SINCE  PRIORITY  HOLDER    HEARD
-        www  192.0.2.100  eth0       active  1m2s        150  10.0.0.1  -
-
-        SERVICE  LISTEN          CONNECTIONS  USABLE SERVERS  CLIENTS
-        web      192.0.2.100:80           12             2/2  14 of 14 clients served
-
-        sticky clients 7/65536  up 1h2m  version 0.1.0
+        SERVICE  CONNECTIONS  USABLE SERVERS  CLIENTS
+        web               12             2/2  14 of 14 clients served
         ";
     assert_eq!((ran.exit, ran.out.as_str(), ran.err.as_str()), (Exit::Ok, trimmed(expected).as_str(), ""));
 }
@@ -147,21 +138,19 @@ fn a_degraded_pair_is_explained_and_only_check_makes_it_an_exit_code() {
     served.node.world().facts.members[1].connected = false;
     let ran = run(&served, &["status"]);
     assert_eq!(ran.exit, Exit::Ok);
-    let lines: Vec<&str> = ran.out.lines().take(6).collect();
+    let lines: Vec<&str> = ran.out.lines().take(4).collect();
     assert_eq!(
         lines,
         [
             "DEGRADED  active=lb1 standby=lb2(unreachable) quorum=2/2 config=v41 unknown on lb2",
             "  DEGRADED  lb2 is not connected (last heard 120ms ago)",
             "            check `systemctl status cygnet` on lb2 and the way to 10.0.0.2:7300",
-            "  DEGRADED  vip www (192.0.2.100) has no standby that is ready",
-            "            cygnet status on the other nodes",
             "",
         ]
     );
     let wide = run(&served, &["status", "-o", "wide"]).out;
     assert!(wide.contains("(last heard 120ms ago); check `systemctl"), "{wide}");
-    assert!(ran.out.contains("lb2   was standby  -      "), "{}", ran.out);
+    assert!(wide.contains("has no standby") && wide.contains("lb2   was standby  -      "), "{wide}");
     assert_eq!(run(&served, &["status", "--check"]).exit, Exit::Degraded);
     assert_eq!(run(&served, &["status", "--check", "-o", "json"]).exit, Exit::Degraded);
 }
@@ -174,7 +163,7 @@ fn the_ticket_key_of_one_machine_is_not_that_of_a_cluster() {
         Some(TicketStatus { wanted: true, current, own: None, ..TicketStatus::default() });
     served.node.world().facts.members.truncate(1);
     served.node.world().facts.vips.clear();
-    let out = run(&served, &["status"]).out;
+    let out = run(&served, &["status", "-o", "wide"]).out;
     assert!(out.contains("session tickets: key 1 for 46s"), "{out}");
 }
 
@@ -191,7 +180,7 @@ fn status_shows_the_session_ticket_key_and_its_age() {
     };
     let line = |tickets: &TicketStatus| {
         served.node.world().facts.tickets = Some(tickets.clone());
-        let out = run(&served, &["status"]).out;
+        let out = run(&served, &["status", "-o", "wide"]).out;
         out.lines().find(|line| line.starts_with("session tickets")).map(str::to_owned)
     };
     let expected = "session tickets: key 7 of the cluster for 1h56m, next key 8, key 6 is still accepted";

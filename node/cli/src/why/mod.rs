@@ -75,7 +75,11 @@ fn print_named(response: &Why, session: &mut Session<'_>) -> io::Result<()> {
             writeln!(session.screen.out)?;
         }
         let ranking = response.rankings.get(&story.vip).map(|it| describe_ranking(&response.node, it));
-        print_result(story, &ranking.unwrap_or_default(), &mut session.screen)?;
+        let mut now = ranking.unwrap_or_default();
+        for wait in response.waits.iter().filter(|wait| wait.vip == story.vip) {
+            now.push(format!("now: {} takes it from no working node: {}", wait.node, wait.result));
+        }
+        print_result(story, &now, &mut session.screen)?;
     }
     for (at, history) in response.services.iter().enumerate() {
         if at > 0 || !response.stories.is_empty() {

@@ -27,7 +27,6 @@ use crate::shared::view::{ClusterView, Peer, Presence};
 use crate::types::facts::{Facts, MemberFacts};
 use crate::types::probes::Port;
 
-/// Other nodes recognise this fault by its text.
 const DAEMON_GONE: Fault =
     Fault::warning("node", "it cannot take the watched addresses over", "start keepalived or ucarp there");
 
@@ -73,6 +72,11 @@ async fn run(node: Arc<NodeContext>, unserved: watch::Sender<Vec<String>>) {
     }
 }
 
+/// The value of `NodeReport::lacks_daemon`.
+pub(crate) fn lacks_daemon(node: &NodeContext) -> bool {
+    node.events.is_open(&DAEMON_GONE)
+}
+
 /// Whether another node would take this address if this one gave it up.
 #[must_use]
 pub fn has_successor(facts: &Facts, vip: &str) -> bool {
@@ -80,7 +84,8 @@ pub fn has_successor(facts: &Facts, vip: &str) -> bool {
     others.filter_map(MemberFacts::current_report).any(|report| {
         report.ready
             && report.roles.get(vip).is_some_and(|role| *role != Role::Down)
-            && !report.has_fault(&DAEMON_GONE)
+            && !report.lacks_daemon
+            && !crate::compat::names_fault(report, DAEMON_GONE.what())
     })
 }
 

@@ -30,6 +30,7 @@ use crate::features::old_processes::OldProcesses;
 use crate::features::probes::{self, Probes};
 use crate::features::responses::{self, ResponseMonitor};
 use crate::features::servers::drains::Drains;
+use crate::features::servers::fitness::resources::Shortages;
 use crate::features::servers::{self, Servers};
 use crate::features::sessions::{self, Sessions};
 use crate::features::transparent::{self, Transparent};
@@ -91,6 +92,7 @@ impl FeatureHandles {
             verdicts: Arc::new(Verdicts::new(node.clone(), traffic.clone())),
             expiry: Arc::default(),
             unassignable: Arc::default(),
+            shortages: Shortages::default(),
             drains: Arc::new(Drains::new(node.clone(), peers.clone(), overlay)),
             old: old.clone(),
         });

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use cygnet_config::model::{
     ClusterConfig, DataPath, DsrBinding, Endpoint, Idle, Referrers, Server, Service, Vip,
 };
+use cygnet_ha::vip::ranking::fitness::Check;
 use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::plan::Admission;
 
@@ -40,7 +41,7 @@ pub(crate) struct Inputs<'s> {
     /// The state of a server.
     pub(crate) state: &'s dyn Fn(&Service, &Server) -> Decision,
     /// Why the program that belongs to a virtual address fails its health check on this node.
-    pub(crate) program_problem: &'s dyn Fn(&Vip) -> Option<String>,
+    pub(crate) program_problem: &'s dyn Fn(&Vip) -> Option<Obstacle>,
     /// The number of a worker that hangs. The kernel still gives it its share of the clients.
     pub(crate) hung_worker: Option<usize>,
 }
@@ -58,16 +59,16 @@ pub(crate) fn inabilities_of(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> In
         .filter_map(|service| inability(service, inputs).map(|inability| (service.name.clone(), inability)));
     let programs = cluster.vips.iter().filter_map(|vip| {
         let why = (inputs.program_problem)(vip)?;
-        Some((format!("{VIP}{}", vip.name), Inability { why: Obstacle::Other(why), is_here: true }))
+        Some((format!("{VIP}{}", vip.name), Inability { why, is_here: true }))
     });
     let mut all: Inabilities = services.chain(programs).collect();
     for service in &cluster.services {
-        let lacks_servers = |name: &&str| all.get(*name).is_some_and(|it| it.why == Obstacle::NoServer);
+        let lacks_servers = |name: &&str| all.get(*name).is_some_and(|it| it.why.check == Check::Servers);
         if let Some(name) = service.auth_services().find(lacks_servers) {
             // The auth service itself counts in the ranking, once for all its sites.
-            let why = format!("the auth service {name} has {}", Obstacle::NoServer);
+            let why = format!("the auth service {name} has {}", Obstacle::no_server());
             all.entry(service.name.clone())
-                .or_insert(Inability { why: Obstacle::Other(why), is_here: false });
+                .or_insert(Inability { why: Obstacle::new(Check::Login, why), is_here: false });
         }
     }
     all
@@ -79,26 +80,27 @@ fn is_drained(service: &Service, inputs: &Inputs<'_>) -> bool {
 }
 
 /// Why this node cannot serve a service, whatever its servers do.
-fn local_fault(service: &Service, inputs: &Inputs<'_>) -> Option<String> {
+fn local_fault(service: &Service, inputs: &Inputs<'_>) -> Option<Obstacle> {
     if let Some(why) = (inputs.certificate_problem)(service) {
-        return Some(format!("no certificate: {why}"));
+        return Some(Obstacle::new(Check::Certificate, format!("no certificate: {why}")));
     }
     if let Some(why) = (inputs.local_problem)(service) {
-        return Some(why);
+        return Some(Obstacle::new(Check::Files, why));
     }
     if service.listen.is_empty() {
         return None;
     }
     if let Some(worker) = inputs.hung_worker.filter(|_| service.data_path() != DataPath::Kernel) {
-        return Some(format!("worker {worker} hangs"));
+        return Some(Obstacle::new(Check::Workers, format!("worker {worker} hangs")));
     }
     let problems = (inputs.listen_problems)(service);
-    (problems.len() >= service.listen.len()).then(|| problems.into_iter().next())?
+    let first = problems.first().filter(|_| problems.len() >= service.listen.len())?;
+    Some(Obstacle::new(Check::Listener, first))
 }
 
 fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
     if let Some(why) = local_fault(service, inputs) {
-        return Some(Inability { why: Obstacle::Other(why), is_here: true });
+        return Some(Inability { why, is_here: true });
     }
     if service.dummy || service.servers.iter().all(|server| server.on_demand) {
         return None;
@@ -116,19 +118,10 @@ fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
         _ => true,
     };
     (!states().any(serves)).then(|| Inability {
-        why: Obstacle::NoServer,
+        why: Obstacle::no_server(),
         is_here: service.servers.iter().zip(states()).any(may_serve_elsewhere)
             && !states().any(|state| state.cause == Cause::Blacklist),
     })
-}
-
-/// The inabilities that count in the ranking.
-pub(crate) fn lost(inabilities: &Inabilities) -> Vec<String> {
-    inabilities
-        .iter()
-        .filter(|(_, inability)| inability.is_here)
-        .map(|(service, _)| service.clone())
-        .collect()
 }
 
 /// The form for the report, which limits the number of services and the length of the reasons.
@@ -189,6 +182,11 @@ mod tests {
         [[service.server]]\nname = \"s2\"\naddress = \"10.1.0.12:80\"\n\
         [[service]]\nname = \"own\"\nlisten = [\"10.0.0.1:80\", \"10.0.0.2:80\"]\n\
         [[service.server]]\nname = \"s1\"\naddress = \"10.1.0.11:80\"\n";
+
+    /// The inabilities that count in the ranking.
+    fn lost(inabilities: &Inabilities) -> Vec<String> {
+        inabilities.iter().filter(|(_, it)| it.is_here).map(|(service, _)| service.clone()).collect()
+    }
 
     fn cluster() -> ClusterConfig {
         parse_cluster(TWO_SITES, "c.toml").unwrap()
@@ -269,7 +267,8 @@ mod tests {
 
     #[test]
     fn a_node_with_a_failing_vip_check_should_not_hold_the_address() {
-        let program_problem = |vip: &Vip| (vip.name == "www").then(|| "refused".to_owned());
+        let program_problem =
+            |vip: &Vip| (vip.name == "www").then(|| Obstacle::new(Check::Program, "refused"));
         let found = services(&Inputs { program_problem: &program_problem, ..well() });
         assert_eq!((lost(&found), found["vip www"].why.as_str()), (vec!["vip www".to_owned()], "refused"));
     }
@@ -279,7 +278,7 @@ mod tests {
         let all = |state| services(&Inputs { state: &move |_, _| state, ..well() });
         for (state, moves) in [(DOWN, 2), (DRAINED, 0), (BLACKLISTED, 0), (REPLICA, 0)] {
             let found = all(state);
-            assert_eq!((found.len(), &found["shop"].why), (2, &Obstacle::NoServer), "{state:?}");
+            assert_eq!((found.len(), &found["shop"].why), (2, &Obstacle::no_server()), "{state:?}");
             assert_eq!(lost(&found).len(), moves, "{state:?}");
         }
         let rest = |first: Decision| {

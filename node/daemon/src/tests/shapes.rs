@@ -179,6 +179,7 @@ fn the_json_of_server_and_client_responses_is_stable() {
         blacklisted_ms: None,
         source: None,
         source_problem: Some("no route".into()),
+        is_unresolved: false,
         connections: 1,
         total: 2,
         failed: 3,

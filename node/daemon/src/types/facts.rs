@@ -8,6 +8,7 @@ use std::time::Duration;
 use cygnet_base::events::{Event, OpenFault};
 use cygnet_base::names::FirstNames;
 use cygnet_ha::consensus::{Confirmation, Contradiction, TicketStatus, Unusable};
+use cygnet_ha::vip::ranking::fitness::Check;
 use cygnet_ha::vip::{Role, Shortfall, VipView};
 use cygnet_traffic::tls::Stage;
 use serde::{Deserialize, Serialize};
@@ -382,12 +383,23 @@ pub struct ServiceFacts {
     /// Why new certificate files could not be loaded. The previous ones stay in use until the node restarts.
     #[serde(rename = "spoilt", default, skip_serializing_if = "Option::is_none")]
     pub reload_error: Option<String>,
+    /// The check that will then fail at the next start. Only the node itself knows that.
+    #[serde(skip)]
+    pub reload_check: Option<Check>,
     /// The recent clients and the test, on which the service's verdict rests.
     #[serde(default)]
     pub evidence: Evidence,
     /// The services to which its rules forward requests.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leads_to: Vec<String>,
+}
+
+impl ServiceFacts {
+    /// Whether this node cannot serve it for lack of a server.
+    #[must_use]
+    pub fn has_no_server(&self) -> bool {
+        self.unable.as_ref().is_some_and(|why| why.check == Check::Servers)
+    }
 }
 
 /// Maximum number of servers of a service whose problems are listed.
@@ -587,12 +599,18 @@ pub(crate) fn services_lost_by_move(facts: &Facts, member: &MemberFacts) -> Opti
         return Some(why);
     }
     let unable = member.current_report()?.unable.as_ref()?;
-    let serves = |name: &&String| match name.strip_prefix(VIP) {
-        Some(vip) => {
-            facts.vips.iter().any(|it| it.name == vip)
-                && own_unable(facts).is_none_or(|own| !own.services.contains_key(*name))
-        }
-        None => facts.services.iter().any(|service| service.name == **name && service.unable.is_none()),
+    let serves = |name: &&String| {
+        let is_known = match name.strip_prefix(VIP) {
+            Some(vip) => facts.vips.iter().any(|it| it.name == vip),
+            None => facts.services.iter().any(|service| service.name == **name && service.unable.is_none()),
+        };
+        // A failure that leaves some clients served here excuses only its like.
+        let own = own_unable(facts).and_then(|own| own.services.get(*name));
+        is_known
+            && own.is_none_or(|own| match own.check {
+                Check::Ports | Check::Uploads => unable.services[*name].check.stops_service(),
+                _ => false,
+            })
     };
     let lost: Vec<&String> = unable.services.keys().filter(serves).collect();
     let why = unable.services.get(*lost.first()?)?;

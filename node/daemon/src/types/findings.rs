@@ -8,6 +8,7 @@ use std::fmt;
 use cygnet_base::events::ConditionKind;
 use cygnet_base::names::FirstNames;
 use cygnet_config::model::Page;
+use cygnet_ha::vip::ranking::fitness;
 use serde::{Deserialize, Serialize};
 
 /// A problem that exists now. Its kind and subject identify it over time, and between the nodes.
@@ -90,7 +91,7 @@ pub(crate) fn down(what: impl Into<String>, remedy: impl Into<String>) -> Reason
 }
 
 /// Whether all services are available, and would survive one more failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Verdict {
     /// Everything works.
@@ -113,7 +114,7 @@ impl fmt::Display for Verdict {
 }
 
 /// A problem that contributes to the verdict.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Reason {
     /// The verdict that this reason alone would cause.
     pub verdict: Verdict,
@@ -183,7 +184,7 @@ pub(crate) fn node(name: &str) -> String {
 }
 
 /// The prefix that marks a virtual address in a list of services. No service has a space in its name.
-pub(crate) const VIP: &str = "vip ";
+pub(crate) const VIP: &str = fitness::Subject::ADDRESS_PREFIX;
 
 /// The subject of conditions about a service, the page, or the program of a virtual address.
 pub(crate) fn subject(name: &str) -> String {

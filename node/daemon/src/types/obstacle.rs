@@ -2,35 +2,40 @@
 
 use std::fmt;
 
+use cygnet_ha::vip::ranking::fitness::Check;
 use serde::{Deserialize, Serialize};
 
-/// The API and the reports have this text.
+/// The API has this text.
 const NO_SERVER: &str = "no usable server";
 
-/// In JSON, it is the text that follows the service's name and a colon.
+/// A failed check. In JSON, it is the text that follows the service's name and a colon; reports name the check beside it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "String", into = "String")]
-pub enum Obstacle {
-    /// A cause that is only shown.
-    Other(String),
-    /// The service listens, but has no server that can get clients.
-    NoServer,
+pub struct Obstacle {
+    /// Decisions read only this.
+    pub check: Check,
+    text: String,
 }
 
 impl Obstacle {
     #[must_use]
+    pub fn new(check: Check, text: impl Into<String>) -> Self {
+        Self { check, text: text.into() }
+    }
+
+    /// The service listens, but has no server that can get clients.
+    #[must_use]
+    pub fn no_server() -> Self {
+        Self::new(Check::Servers, NO_SERVER)
+    }
+
+    #[must_use]
     pub fn as_str(&self) -> &str {
-        match self {
-            Self::NoServer => NO_SERVER,
-            Self::Other(text) => text,
-        }
+        &self.text
     }
 
     pub(crate) fn truncated(&self, chars: usize) -> Self {
-        match self {
-            Self::NoServer => Self::NoServer,
-            Self::Other(text) => Self::Other(text.chars().take(chars).collect()),
-        }
+        Self::new(self.check, self.text.chars().take(chars).collect::<String>())
     }
 }
 
@@ -42,7 +47,7 @@ impl fmt::Display for Obstacle {
 
 impl From<String> for Obstacle {
     fn from(text: String) -> Self {
-        if text == NO_SERVER { Self::NoServer } else { Self::Other(text) }
+        if text == NO_SERVER { Self::no_server() } else { Self::new(Check::Unknown, text) }
     }
 }
 
@@ -54,6 +59,6 @@ impl From<&str> for Obstacle {
 
 impl From<Obstacle> for String {
     fn from(obstacle: Obstacle) -> Self {
-        obstacle.to_string()
+        obstacle.text
     }
 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cygnet_base::events::{Event, Fault};
+use cygnet_base::events::Event;
 use cygnet_base::vip::RouteView;
+use cygnet_ha::vip::ranking::fitness::{Check, CheckResult};
 use cygnet_ha::vip::{Role, TakeoverView, VipView};
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +29,9 @@ pub const UNRESOLVED_REPORTED: usize = 8;
 
 /// Maximum number of virtual addresses with a failed rehearsal or a conflict in a report. Each takes up to 600 bytes.
 const TAKEOVERS_REPORTED: usize = 4;
+
+/// Maximum length of [`NodeReport::why_down`], characters.
+const WHY_DOWN_CHARS_MAX: usize = 200;
 
 /// Maximum number of events in a report. At some 400 bytes each, they take half of its maximum length.
 pub const MOVES_REPORTED: usize = 16;
@@ -55,6 +59,15 @@ pub struct NodeReport {
     /// The first virtual addresses that have a failed rehearsal or a conflict on the node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub takeover: BTreeMap<String, TakeoverView>,
+    /// For the first virtual addresses, the check for which the node waits before it takes them from a working node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub waits: BTreeMap<String, CheckResult>,
+    /// Why the node is out of the election of a virtual address; of several, the first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why_down: Option<String>,
+    /// The keepalived or ucarp that moves the node's watched addresses has ended.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_daemon: bool,
     /// Number of client connections at the time of the report.
     #[serde(default)]
     pub connections: u64,
@@ -239,16 +252,22 @@ impl NodeReport {
         troubled.map(|view| (view.name.clone(), view.takeover.clone())).collect()
     }
 
+    /// The value of [`NodeReport::waits`] for a node with these views.
+    pub(crate) fn waits_of(views: &[VipView]) -> BTreeMap<String, CheckResult> {
+        let waiting = views.iter().filter_map(|view| Some((view.name.clone(), view.ranking.wait.clone()?)));
+        waiting.take(TAKEOVERS_REPORTED).collect()
+    }
+
+    /// The value of [`NodeReport::why_down`] for a node with these views.
+    pub(crate) fn why_down_of(views: &[VipView]) -> Option<String> {
+        let down = views.iter().find(|view| view.role == Role::Down)?;
+        Some(down.reason.chars().take(WHY_DOWN_CHARS_MAX).collect())
+    }
+
     /// Whether the node could take this virtual address over.
     #[must_use]
     pub fn stands_by(&self, vip: &str) -> bool {
         self.ready && self.roles.get(vip) == Some(&Role::Standby)
-    }
-
-    /// Whether the node reports this fault. In a report, a fault without a kind of its own is only text.
-    pub(crate) fn has_fault(&self, fault: &Fault) -> bool {
-        let mut conditions = self.conditions.iter().flat_map(|all| &all.local);
-        conditions.any(|condition| condition.reason.what.contains(fault.what()))
     }
 
     /// Whether the node holds a virtual address.
@@ -268,12 +287,38 @@ pub const UNABLE_REPORTED: usize = 16;
 
 /// The services that a node cannot serve, as it reports them to the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "UnableJson", into = "UnableJson")]
 pub struct Unable {
     /// The reasons, by service; at most [`UNABLE_REPORTED`].
     pub services: BTreeMap<String, Obstacle>,
     /// The number of further services that the node cannot serve.
-    #[serde(default)]
     pub more: usize,
+}
+
+/// [`Unable`] with the texts and the checks in separate fields.
+#[derive(Serialize, Deserialize)]
+struct UnableJson {
+    services: BTreeMap<String, Obstacle>,
+    /// The check of each service, in their order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    checks: Vec<Check>,
+    #[serde(default)]
+    more: usize,
+}
+
+impl From<Unable> for UnableJson {
+    fn from(Unable { services, more }: Unable) -> Self {
+        Self { checks: services.values().map(|why| why.check).collect(), services, more }
+    }
+}
+
+impl From<UnableJson> for Unable {
+    fn from(UnableJson { mut services, checks, more }: UnableJson) -> Self {
+        for (why, check) in services.values_mut().zip(checks) {
+            why.check = check;
+        }
+        Self { services, more }
+    }
 }
 
 impl Unable {
@@ -281,6 +326,11 @@ impl Unable {
     #[must_use]
     pub fn count(&self) -> usize {
         self.services.len() + self.more
+    }
+
+    /// The services that get no client served on the node.
+    pub fn stopped(&self) -> impl Iterator<Item = (&String, &Obstacle)> {
+        self.services.iter().filter(|(_, why)| why.check.stops_service())
     }
 }
 

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::age::age;
 use crate::base::api::types::Admin;
-use crate::types::facts::NO_ADDRESS;
 use crate::types::health::CheckView;
 use crate::types::machines::MachineDrain;
 
@@ -55,6 +54,9 @@ pub struct ServerView {
     pub source: Option<IpAddr>,
     /// Why there is no source address, if there is none.
     pub source_problem: Option<String>,
+    /// The server has a host name without a known address.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unresolved: bool,
     /// Current connections.
     pub connections: u64,
     /// Connections since start.
@@ -139,12 +141,6 @@ impl ServerView {
             Some((host, _)) if self.same_port => format!("{host}:*"),
             _ => self.address.clone(),
         }
-    }
-
-    /// Whether the server has a host name without a known address. The JSON has only the text for that.
-    #[must_use]
-    pub fn is_unresolved(&self) -> bool {
-        self.source_problem.as_ref().is_some_and(|problem| problem.ends_with(NO_ADDRESS))
     }
 
     /// Whether `name` is the target of the server's SRV record, in any spelling.

@@ -30,9 +30,9 @@ fn the_condition_reference_is_current() {
 }
 
 fn conditions(severity: Option<Severity>) -> String {
-    let mut table = String::from("| kind | meaning |\n|---|---|\n");
+    let mut table = String::from("| kind | verdict | meaning |\n|---|---|---|\n");
     for kind in ConditionKind::ALL.iter().filter(|kind| kind.severity() == severity) {
-        table += &format!("| `{}` | {} |\n", kind.word(), kind.meaning());
+        table += &format!("| `{}` | {} | {} |\n", kind.word(), kind.verdicts(), kind.meaning());
     }
     table
 }

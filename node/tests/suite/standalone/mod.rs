@@ -265,7 +265,8 @@ fn the_public_page_shows_no_secret_and_no_way_past_a_guard() {
     });
     assert!(!shown().contains("secret"), "{}", shown());
     assert!(
-        user.log().contains("secret-token") && user.cygnet("status").out.contains("GET localhost/secret")
+        user.log().contains("secret-token")
+            && user.cygnet("status -o wide").out.contains("GET localhost/secret")
     );
 }
 

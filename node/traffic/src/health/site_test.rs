@@ -44,7 +44,7 @@ pub enum SiteTestResult {
     Passed(String),
     /// An error of the page. For some sites that is normal, such as an API without a home page.
     Doubtful(String),
-    /// An error that does not depend on the page.
+    /// An error that is normal for no site, such as status 500 from a server.
     Failed(String),
     /// The test says nothing about the site.
     Skipped(String),
@@ -161,7 +161,7 @@ pub async fn send(site: &Arc<ServicePlan>, request: &TestRequest, now: Time) -> 
                     Ok(Finding::Nothing) => return of_status(404),
                 }
             }
-            Destination::Servers(targets, script) => return forward(targets, script, of_status).await,
+            Destination::Servers(targets, script) => return forward(targets, script, of_server_status).await,
             Destination::LoginService(targets) => return forward(targets, None, of_login_status).await,
             Destination::Nowhere(result) => return result,
         }
@@ -384,9 +384,13 @@ fn of_status(status: u16) -> SiteTestResult {
 }
 
 /// The test has no credentials, so it ends at the login service.
+fn of_server_status(status: u16) -> SiteTestResult {
+    if status < 500 { of_status(status) } else { SiteTestResult::Failed(format!("status {status}")) }
+}
+
 fn of_login_status(status: u16) -> SiteTestResult {
     let what = format!("status {status} from the login service");
-    if status < 500 { SiteTestResult::Passed(what) } else { SiteTestResult::Doubtful(what) }
+    if status < 500 { SiteTestResult::Passed(what) } else { SiteTestResult::Failed(what) }
 }
 
 /// An error is the result of the whole test.

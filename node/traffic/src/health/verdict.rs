@@ -187,6 +187,18 @@ impl CheckHistory {
         self.is_multi_primary
     }
 
+    /// Whether this node could not run the last check.
+    #[must_use]
+    pub fn is_unable(&self) -> bool {
+        self.is_unable
+    }
+
+    /// Whether the server counts as serving, but no check that began at `since` or later has confirmed that.
+    #[must_use]
+    pub fn is_unconfirmed_since(&self, since: Time) -> bool {
+        self.state.serves() && (!self.row.found.serves() || (self.row.last < since && !self.is_unable))
+    }
+
     /// Whether the first verdict is still to be expected.
     #[must_use]
     pub fn is_awaited(&self) -> bool {

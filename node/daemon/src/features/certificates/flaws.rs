@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cygnet_ha::vip::ranking::fitness::{Check, CheckResult, CheckState, Elsewhere, Subject, compare};
 use cygnet_traffic::tls::{Flaw, FlawKind, Review};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -86,21 +87,29 @@ impl FlawMonitor {
         let checked = self.checked();
         let mut refused = checked.refused();
         let first = refused.by_ref().take(SERVICES_REPORTED);
-        let shortened = |flaw: &Flaw| Obstacle::Other(flaw.what.chars().take(REASON_CHARS_MAX).collect());
+        let shortened =
+            |flaw: &Flaw| Obstacle::new(Check::Certificate, &flaw.what).truncated(REASON_CHARS_MAX);
         let services = first.map(|(service, flaw)| (service.clone(), shortened(flaw))).collect();
         let report = Unable { services, more: refused.count() };
         (checked.version == Some(version)).then_some(report)
     }
 
-    /// The services that count as lost in the elections: clients refuse their certificate here, and another node reports
-    /// that they accept its own. A flaw that all nodes share must not hide another difference between them.
-    pub(crate) fn better_elsewhere(&self, view: &ClusterView) -> Vec<String> {
+    /// The results for the services whose certificate clients refuse here. Each is compared with the other nodes,
+    /// because a flaw that all nodes share must not hide another difference between them.
+    pub(crate) fn results(&self, view: &ClusterView) -> Vec<CheckResult> {
         let checked = self.checked();
         let reports = view.balancers().filter_map(Peer::report);
         let comparable = reports.filter(|report| checked.version == Some(report.config_version));
         let others: Vec<&Unable> = comparable.filter_map(|it| it.refused_certificates.as_ref()).collect();
-        let services = checked.refused().map(|(service, _)| service);
-        services.filter(|service| others.iter().any(|other| accepts(other, service))).cloned().collect()
+        let result = |(service, _): (&String, _)| CheckResult {
+            subject: Subject::Service(service.clone()),
+            check: Check::Certificate,
+            state: compare(
+                CheckState::Pending,
+                Elsewhere::of(others.iter().map(|other| accepts(other, service))),
+            ),
+        };
+        checked.refused().map(result).collect()
     }
 
     fn checked(&self) -> MutexGuard<'_, Checked> {
@@ -129,18 +138,18 @@ mod tests {
         let (file, what, remedy) = (String::new(), String::new(), String::new());
         let flaw = Flaw { kind: FlawKind::Refused, file, names: Vec::new(), what, remedy };
         monitor.update(7, [("web".to_owned(), Review { flaws: vec![flaw], ..Review::default() })].into());
-        let lost = |config_version, refused_certificates| {
+        let state = |config_version, refused_certificates| {
             let report = NodeReport { config_version, refused_certificates, ..NodeReport::default() };
             let report = Some(Arc::new(report));
             let peers = vec![PeerObservation { id: 2, has_link: true, report, ..PeerObservation::default() }];
             let view =
                 ViewTracker::default().update(Time::ZERO, Observation { peers, ..Observation::default() });
-            monitor.better_elsewhere(&view).len()
+            monitor.results(&view)[0].state
         };
-        assert_eq!(lost(7, Some(Unable::default())), 1);
-        assert_eq!(lost(7, monitor.report(7)), 0, "the same flaw");
-        assert_eq!(lost(7, None), 0, "it has not checked them yet");
-        assert_eq!(lost(6, Some(Unable::default())), 0, "another configuration");
+        assert_eq!(state(7, Some(Unable::default())), CheckState::FailsHere);
+        assert_eq!(state(7, monitor.report(7)), CheckState::FailsEverywhere, "the same flaw");
+        assert_eq!(state(7, None), CheckState::Pending, "it has not checked them yet");
+        assert_eq!(state(6, Some(Unable::default())), CheckState::Pending, "another configuration");
         assert_eq!(monitor.report(8), None);
     }
 }

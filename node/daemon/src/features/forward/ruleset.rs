@@ -267,10 +267,10 @@ impl Ruleset {
 
     /// Passes all addresses to the other tasks in one step. The other nodes would take a part of the connections for all,
     /// and delete the rest.
-    fn publish(&mut self, Handles { node, state, .. }: &Handles, listen: Listen) {
+    fn publish(&mut self, Handles { state, .. }: &Handles, listen: Listen) {
         if !(listen.is_empty() && self.inherited.is_empty()) && state.services.borrow().is_empty() {
-            // Defer preemption before the node becomes ready. The connection sync enables it again.
-            node.vips.iter().for_each(|vips| vips.defer_preemption(true));
+            // Before the node becomes ready. The connection sync corrects it.
+            state.set_lacks_connections(true);
         }
         state.services.send_if_modified(|services| {
             let inherits = !self.inherited.is_empty();

@@ -37,6 +37,8 @@ pub(crate) struct ForwardState {
     pub(super) services: watch::Sender<Services>,
     /// `None` while no connections are synchronized.
     pub(super) sync: watch::Sender<Option<SyncState>>,
+    /// Whether a node lacks forwarded connections or their rules, so that a move would break them.
+    pub(crate) lacks_connections: watch::Sender<bool>,
     /// The servers to which the kernel rejects segments.
     pub(super) rejected: watch::Sender<Rejected>,
     /// Wakes the task that maintains `rejected`.
@@ -234,6 +236,7 @@ impl ForwardState {
         Self {
             services,
             sync,
+            lacks_connections: watch::Sender::new(false),
             rejected,
             rejected_is_stale,
             has_unreplied,
@@ -244,6 +247,10 @@ impl ForwardState {
             shared,
             is_upgrade,
         }
+    }
+
+    pub(super) fn set_lacks_connections(&self, lacks: bool) {
+        self.lacks_connections.send_if_modified(|known| std::mem::replace(known, lacks) != lacks);
     }
 
     pub(crate) fn services(&self) -> Services {

@@ -74,7 +74,7 @@ pub(crate) async fn run(handles: Handles) {
         }
         let result = synchronize(&handles, &mut frames, &mut services, &mut log).await;
         state.sync.send_replace(None);
-        node.vips.iter().for_each(|vips| vips.defer_preemption(result.is_err()));
+        state.set_lacks_connections(result.is_err());
         let Err(error) = result else { continue };
         node.events.raise(&NOT_COPIED, error);
         sleep(RETRY).await;
@@ -309,8 +309,7 @@ impl<'h> Driver<'h> {
             figures.own > 0 && figures.nodes.iter().any(|peer| peer.connected && !peer.answers);
         let lacks_rules =
             !state.shared.lock().has_peers_former && figures.nodes.iter().any(|peer| peer.connected);
-        let is_deferred = !self.is_in_sync || is_peer_behind || lacks_rules;
-        node.vips.iter().for_each(|vips| vips.defer_preemption(is_deferred));
+        state.set_lacks_connections(!self.is_in_sync || is_peer_behind || lacks_rules);
         state.sync.send_replace(Some(SyncState {
             figures,
             last_begun: self.machine.all_know().then_some(self.last_begun),

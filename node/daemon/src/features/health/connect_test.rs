@@ -172,7 +172,7 @@ fn further_ports(service: &Service, server: &Server, first: u16) -> Arc<[u16]> {
 /// The results of one round.
 pub type Results = HashMap<TestTarget, TestResult>;
 
-pub(super) async fn test_port(address: SocketAddr, source: IpAddr) -> TestResult {
+pub(crate) async fn test_port(address: SocketAddr, source: IpAddr) -> TestResult {
     match timeout(TIMEOUT, syn_probe(address, Origin::Address(source))).await {
         Ok(Ok(_)) => TestResult::Passed,
         Ok(Err(error)) => outcome_of(&error),

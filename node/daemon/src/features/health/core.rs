@@ -71,6 +71,8 @@ pub struct Core {
     tests: Rotation,
     /// Whether a round of connect tests has ended. In a large configuration it covers only some servers.
     has_tested: bool,
+    /// Only a pass of a check that began at this time or later ends the wait for a service.
+    pub(super) awaited_since: Time,
     tested_hosts: Hosts,
     decided: Time,
     round: Round,
@@ -137,6 +139,7 @@ impl Core {
             swept: 0,
             tests: Rotation::default(),
             has_tested: false,
+            awaited_since: Time::ZERO,
             tested_hosts: Hosts::default(),
             decided: Time::ZERO,
             round,
@@ -236,18 +239,27 @@ impl Core {
         self.server(service, server).map(|server| server.decision).unwrap_or_default()
     }
 
-    /// The services and local programs for which the first checks or connect tests have yet to show whether they work.
+    /// The services and local programs for which the checks or connect tests since `awaited_since` have yet to show whether they work.
     pub(super) fn awaited(&self) -> BTreeSet<String> {
         let programs = self.targets.keys().filter(|key| {
-            self.service(&key.0).is_none() && self.checks.verdict(key).is_some_and(CheckHistory::is_awaited)
+            let is_open = |it: &CheckHistory| it.is_awaited() || it.is_unconfirmed_since(self.awaited_since);
+            self.service(&key.0).is_none() && self.checks.verdict(key).is_some_and(is_open)
         });
-        let services =
-            self.services.iter().filter(|service| service.is_awaited(&self.checks, self.has_tested));
+        let services = self
+            .services
+            .iter()
+            .filter(|service| service.is_awaited(&self.checks, self.has_tested, self.awaited_since));
         programs
             .map(|(name, _)| name)
             .chain(services.map(|it| &it.plan.name))
             .map(ToString::to_string)
             .collect()
+    }
+
+    /// The services of whose servers this node could not run the last check or connect test of any.
+    pub(super) fn unchecked(&self) -> Vec<Arc<str>> {
+        let unchecked = self.services.iter().filter(|service| service.is_unchecked(&self.checks));
+        unchecked.map(|service| Arc::clone(&service.plan.name)).collect()
     }
 
     /// The deposed primaries of a service whose writers are refused.

@@ -121,6 +121,16 @@ impl Monitor {
         self.core.lock().awaited()
     }
 
+    /// Makes [`Self::awaited`] wait for new results.
+    pub(crate) fn await_new_results(&self) {
+        self.core.lock().awaited_since = self.now();
+    }
+
+    /// The services whose checks this node has failed to run, for whatever reason.
+    pub(crate) fn unchecked(&self) -> Vec<Arc<str>> {
+        self.core.lock().unchecked()
+    }
+
     /// Whether any health check is configured.
     pub(crate) fn is_busy(&self) -> bool {
         !self.core.lock().checks.is_empty()

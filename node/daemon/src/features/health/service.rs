@@ -205,20 +205,31 @@ impl Service {
         }
     }
 
-    /// Whether no server has passed its check or connect test, and the result for some is still open.
-    pub(super) fn is_awaited(&self, checks: &Checks, has_tested: bool) -> bool {
+    /// Whether no server has passed its check or connect test `since` then, and the result for some is still open.
+    pub(super) fn is_awaited(&self, checks: &Checks, has_tested: bool, since: Time) -> bool {
         let mut is_open = false;
         for (position, server) in self.servers.iter().enumerate().take(self.plan.regular) {
             let is_usable = server.decision.health.is_usable();
             match self.verdict(position, checks) {
                 Some(verdict) if verdict.state() == State::Unknown => is_open |= verdict.is_awaited(),
-                Some(verdict) if verdict.row().found.serves() && is_usable => return false,
-                // A failure has yet to be confirmed, or to reach the decision.
+                Some(verdict)
+                    if verdict.row().found.serves() && is_usable && !verdict.is_unconfirmed_since(since) =>
+                {
+                    return false;
+                }
+                // The pass is old, or a failure has yet to be confirmed, or to reach the decision.
                 Some(_) => is_open |= is_usable,
                 None => is_open |= server.tested.is_some() && !has_tested,
             }
         }
         is_open
+    }
+
+    /// Whether this node could not run the last check or connect test of any server.
+    pub(super) fn is_unchecked(&self, checks: &Checks) -> bool {
+        let mut verdicts =
+            (0..self.plan.regular).filter_map(|position| self.verdict(position, checks)).peekable();
+        verdicts.peek().is_some() && verdicts.all(CheckHistory::is_unable)
     }
 
     /// Whether a worker has noted failures of a server.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_ha::vip::Role;
+use cygnet_ha::vip::ranking::fitness::CheckState;
 use cygnet_netlink::netfilter::probes::Sign;
 
 use super::beacons::Beacons;
@@ -214,6 +215,24 @@ impl Core {
     /// The ports to which a beacon must be sent now. A node without probes would take one for a client.
     pub fn take_beacons(&mut self, now: Time, view: &ClusterView) -> Vec<Port> {
         if view.balancers().all(sends_probes) { self.beacons.take_due(now) } else { Vec::new() }
+    }
+
+    /// The node is made ready, so earlier passes prove nothing.
+    pub fn expire(&mut self) {
+        self.paths.values_mut().for_each(Path::expire);
+    }
+
+    /// The addresses, by name, with a port that has neither passed here nor failed on the other nodes too.
+    #[must_use]
+    pub fn awaited(&self, view: &ClusterView) -> BTreeSet<String> {
+        // A node that is not connected may send probes when it is.
+        let is_refused = view.balancers().any(|peer| probes_of(peer).is_some_and(|report| !report.sends));
+        if view.balancers().next().is_none() || (is_refused && !view.balancers().any(sends_probes)) {
+            return BTreeSet::new();
+        }
+        let is_awaited =
+            |path: &&Path| path.state(view).is_some_and(|state| state != CheckState::FailsEverywhere);
+        self.paths.values().filter(is_awaited).map(|path| path.target.vip.clone()).collect()
     }
 
     /// The ports that clients do not reach through this node.

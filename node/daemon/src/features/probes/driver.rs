@@ -73,6 +73,9 @@ pub(crate) async fn run(probes: Arc<Probes>) {
             })
         };
         publish(&probes);
+        if running.version > 0 {
+            probes.publish_awaited();
+        }
         // Other changes of `Running` must not raise the rate of probes.
         let reconfigured = changes.wait_for(|running| !Arc::ptr_eq(&cluster, &running.cluster));
         let has_ended = tokio::select! {

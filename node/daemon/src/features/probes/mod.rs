@@ -43,6 +43,7 @@ use std::time::{Duration, Instant};
 use cygnet_base::time::Time;
 use cygnet_config::model::{ClusterConfig, DataPath};
 use cygnet_ha::vip::VipView;
+use cygnet_ha::vip::ranking::fitness::Check;
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::netfilter::probes::{IDS, Kind, Packet, Sender};
 use cygnet_netlink::wire::Mac;
@@ -75,6 +76,8 @@ pub(crate) struct Probes {
     peers: Arc<Peers>,
     state: Mutex<State>,
     closed: watch::Sender<Vec<Closed>>,
+    /// See [`Core::awaited`]; `None` until the ports of the first configuration are known.
+    awaited: watch::Sender<Option<BTreeSet<String>>>,
     /// Wakes the driver for `State::planned_moves`.
     wake: Notify,
     /// Owns the rules, which outlast the task that runs it.
@@ -122,6 +125,7 @@ impl Probes {
             peers,
             state: Mutex::new(state),
             closed,
+            awaited: watch::Sender::new(None),
             wake: Notify::new(),
             driver: tokio::sync::Mutex::default(),
         }
@@ -134,6 +138,26 @@ impl Probes {
     /// Notifies of changes of the closed ports.
     pub(crate) fn changes(&self) -> watch::Receiver<Vec<Closed>> {
         self.closed.subscribe()
+    }
+
+    /// The addresses whose path test this node has yet to pass; `None`: all.
+    pub(crate) fn awaited(&self) -> watch::Receiver<Option<BTreeSet<String>>> {
+        self.awaited.subscribe()
+    }
+
+    /// Makes [`Self::awaited`] wait for new results.
+    pub(crate) fn await_new_results(&self) {
+        self.state.lock().core.expire();
+        self.publish_awaited();
+        self.wake.notify_one();
+    }
+
+    fn publish_awaited(&self) {
+        let view = self.node.view();
+        // The lock keeps two callers from publishing out of order.
+        let state = self.state.lock();
+        let awaited = Some(state.core.awaited(&view));
+        self.awaited.send_if_modified(|known| std::mem::replace(known, awaited) != *known);
     }
 
     /// Tests the paths that a move would need now, and passes the result to the elections.
@@ -183,7 +207,7 @@ impl Probes {
                 let why = format!("{}; {}", status::describe(at, &self.node.config.name), status::remedy(at));
                 inabilities
                     .entry(service.name.clone())
-                    .or_insert(Inability { why: Obstacle::Other(why), is_here: *is_worse });
+                    .or_insert(Inability { why: Obstacle::new(Check::Path, why), is_here: *is_worse });
             }
         }
     }

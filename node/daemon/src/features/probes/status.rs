@@ -86,7 +86,15 @@ pub(crate) fn does_worse(facts: &Facts, member: &MemberFacts) -> bool {
     reports.is_some_and(|(own, other)| other.failures.iter().any(|test| own.passes.contains(test)))
 }
 
-/// The lines of `cygnet status`: one for the nodes that are verified, and one for each other node.
+/// The lines of the short status: one for each node of a pair that is not verified.
+#[must_use]
+pub fn doubts(facts: &Facts) -> Vec<String> {
+    let has_peers = facts.members.iter().filter(|member| !member.witness).count() > 1;
+    let doubts = facts.members.iter().filter(|_| has_peers).filter_map(|member| unverified(facts, member));
+    doubts.map(|line| format!("probes: {line}")).collect()
+}
+
+/// The lines of `cygnet status -o wide`: one for the nodes that are verified, and one for each other node.
 #[must_use]
 pub fn lines(facts: &Facts) -> Vec<String> {
     let verified =
@@ -125,7 +133,8 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
         }
         // An inability names the cause.
         let unable = member.report.as_ref().and_then(|report| report.unable.as_ref());
-        let is_explained = |stall: &&Stall| unable.is_some_and(|it| it.services.contains_key(&stall.service));
+        let is_explained =
+            |stall: &&Stall| unable.is_some_and(|it| it.stopped().any(|(name, _)| *name == stall.service));
         let has_peers = facts.members.iter().filter(|member| !member.witness).count() > 1;
         for stall in report.stalls.iter().filter(|stall| !is_explained(stall)) {
             add_stall(name, stall, has_peers, found);

@@ -5,7 +5,7 @@
 //! serve.
 
 pub(crate) mod drains;
-pub(crate) mod losses;
+pub(crate) mod fitness;
 pub mod routes;
 pub(crate) mod status;
 
@@ -19,11 +19,13 @@ use cygnet_base::time::milliseconds;
 use cygnet_config::all_servers;
 use cygnet_config::model::Server;
 use cygnet_ha::state::{self, DrainedMachine};
+use cygnet_ha::vip::ranking::fitness::Check;
 use cygnet_traffic::health::{Cause, Decision};
 use cygnet_traffic::plan::ServicePlan;
 use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
 
 use drains::Drains;
+use fitness::resources::Shortages;
 use routes::ServersApi;
 
 use crate::base::api::ApiResult;
@@ -38,7 +40,7 @@ use crate::features::old_processes::OldProcesses;
 use crate::features::probes::Probes;
 use crate::features::spread::holder_problem;
 use crate::features::verdict::Verdicts;
-use crate::shared::ability::{Inabilities, Inputs, inabilities_of};
+use crate::shared::ability::{Inabilities, Inability, Inputs, inabilities_of};
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::deferred;
 use crate::shared::drained_machines;
@@ -46,6 +48,7 @@ use crate::shared::peer::Peers;
 use crate::shared::running::Running;
 use crate::shared::tasks::Tasks;
 use crate::types::machines::{MachineFacts, SetMachine};
+use crate::types::obstacle::Obstacle;
 use crate::types::servers::{DrainSetting, ServerView, SetServer};
 
 /// The sources of information about servers.
@@ -60,6 +63,7 @@ pub(crate) struct Servers {
     pub(crate) verdicts: Arc<Verdicts>,
     pub(crate) expiry: Arc<ExpiryMonitor>,
     pub(crate) unassignable: Arc<Unassignable>,
+    pub(crate) shortages: Shortages,
     pub(crate) drains: Arc<Drains>,
     pub(crate) old: Arc<OldProcesses>,
 }
@@ -119,6 +123,7 @@ impl Servers {
                     blacklisted_ms: server.blacklisted_ms,
                     source: server.source,
                     source_problem: server.source_missing.clone(),
+                    is_unresolved: server.is_unresolved,
                     connections: u64::from(server.connections),
                     total: server.connected,
                     failed: server.failed,
@@ -163,7 +168,14 @@ impl Servers {
 
     /// The services that this node cannot serve, each with the reason.
     pub(crate) fn inabilities(&self, running: &Running) -> Inabilities {
-        self.inabilities_with(running, running.hangs)
+        let mut inabilities = self.inabilities_with(running, running.hangs);
+        let unchecked = inabilities.iter_mut().filter(|(_, it)| it.why.check == Check::Servers && it.is_here);
+        for (_, inability) in unchecked.filter(|(service, _)| self.verdicts.is_served_despite_checks(service))
+        {
+            inability.why =
+                Obstacle::new(Check::HealthChecks, "all servers fail their health checks, but serve clients");
+        }
+        inabilities
     }
 
     fn inabilities_with(&self, running: &Running, hung_worker: Option<usize>) -> Inabilities {
@@ -187,15 +199,22 @@ impl Servers {
                 false => Decision::default(),
             },
             program_problem: &|vip| {
-                local::problem(&self.health, vip)
-                    .or_else(|| holder_problem(&views, &vip.name))
-                    .or_else(|| self.unassignable.problem(&views, &vip.name))
+                local::problem(&self.health, vip).map(|why| Obstacle::new(Check::Program, why)).or_else(
+                    || {
+                        let why = holder_problem(&views, &vip.name)
+                            .or_else(|| self.unassignable.problem(&views, &vip.name))?;
+                        Some(Obstacle::new(Check::Takeover, why))
+                    },
+                )
             },
             hung_worker,
         };
         let mut inabilities = inabilities_of(&running.cluster, &inputs);
         self.probes.add_inabilities(&running.cluster, &mut inabilities);
         self.verdicts.add_inabilities(&mut inabilities);
+        for (service, why) in self.shortages.all() {
+            inabilities.entry(service).or_insert(Inability { why, is_here: true });
+        }
         inabilities
     }
 }
@@ -266,6 +285,6 @@ impl ServersApi for Servers {
 }
 
 pub(crate) fn start_tasks(tasks: &mut Tasks, servers: &Arc<Servers>, peers: Arc<Peers>) {
-    tasks.spawn(losses::report(servers.clone(), peers));
+    tasks.spawn(fitness::report(servers.clone(), peers));
     tasks.spawn_in_charge(servers.drains.clone().commit_pending());
 }

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use cygnet_config::model::{DataPath, Idle, Role, Service};
+use cygnet_ha::vip::ranking::fitness::Check;
 use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::plan::{Admin, Plan, ServicePlan};
 use cygnet_traffic::proxy::{ServerStats, ServiceStats};
@@ -61,7 +62,8 @@ fn selected(
     for stats in &stats.services {
         let decisions = servers.health.decisions(&stats.name, stats.servers.iter().map(|it| &*it.name));
         let mut service = service_facts(servers, stats, &decisions);
-        service.unable = inabilities.remove(&service.name).map(|inability| inability.why);
+        let obstacle = inabilities.remove(&service.name).map(|inability| inability.why);
+        service.unable = obstacle.filter(|why| why.check.stops_service());
         if let Some(planned) = plan.as_ref().and_then(|plan| plan.service(&service.name)) {
             service.evidence = servers.verdicts.evidence(planned);
             service.is_forwarded = planned.settings.data_path() == DataPath::Kernel;
@@ -113,6 +115,10 @@ fn selected(
         service.certificates = servers.expiry.of(&service.name);
         service.reload_error =
             servers.expiry.reload_error(&service.name).filter(|_| service.unable.is_none());
+        service.reload_check = service.reload_error.as_ref().map(|_| {
+            let is_of_rule = plan.as_ref().is_some_and(|plan| plan.has_unusable_rule_file(&service.name));
+            if is_of_rule { Check::Files } else { Check::Certificate }
+        });
         services.push(service);
     }
     if let Some(traffic) = &servers.traffic {
@@ -211,6 +217,7 @@ fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decisio
         checks: Vec::new(),
         certificates: Vec::new(),
         reload_error: None,
+        reload_check: None,
     }
 }
 
@@ -239,7 +246,10 @@ fn server_problem(
                 true => "check the name in DNS, and `cygnet events`",
                 false => "check the addresses and routes of this node",
             };
-            (true, format!("out of reach: {problem}"), remedy.to_owned())
+            // The check may know more, such as the interface that is down.
+            let found = check.and_then(|check| check.reason.as_ref()).filter(|found| *found != problem);
+            let found = found.map(|found| format!(" (its check: {found})")).unwrap_or_default();
+            (true, format!("out of reach: {problem}{found}"), remedy.to_owned())
         }
         (_, Cause::Blacklist) => {
             let failure = server.failure?;

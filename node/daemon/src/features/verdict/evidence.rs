@@ -9,8 +9,11 @@ use cygnet_base::time::{Time, milliseconds};
 use cygnet_traffic::plan::client_id;
 
 use super::judge::{CLIENTS, MEMORY, is_quarter};
+use crate::base::age::age;
 use crate::types::verdict::{Evidence, FailingClients, ServiceVotes, Voter};
 
+/// Older votes are shown with their age, because clients that no longer reach the node have none.
+const FRESH_MS: u64 = 10_000;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// The last votes that the other nodes have sent, by service and node, with the time of their arrival.
@@ -52,8 +55,17 @@ pub(super) fn describe(votes: ServiceVotes, uptime_ms: u64, unix_ms: u64) -> Evi
     let causes = count_causes(votes.voters.iter().filter(|voter| voter.fails));
     let clients = votes.voters.len();
     let served = votes.voters.iter().filter(|voter| !voter.fails).count();
-    let summary = if clients > 0 {
-        format!("{served} of {clients} clients served")
+    let summary = if let Some(newest_ms) = votes.voters.iter().map(|voter| voter.age_ms).min() {
+        let has_no_vote = votes.idle_ms.is_some_and(|idle_ms| idle_ms < FRESH_MS);
+        match (newest_ms < FRESH_MS, has_no_vote) {
+            (true, _) => format!("{served} of {clients} clients served"),
+            (false, true) => {
+                format!("no vote for {}; before that, {served} of {clients} served", age(newest_ms))
+            }
+            (false, false) => {
+                format!("no client for {}; before that, {served} of {clients} served", age(newest_ms))
+            }
+        }
     } else if votes.idle_ms.is_some_and(|idle_ms| idle_ms <= milliseconds(MEMORY)) {
         "no recent client counts for the verdict".to_owned()
     } else {
@@ -145,6 +157,9 @@ mod tests {
         let failing = [(1, None), (2, Some("banned")), (3, Some("status 500")), (4, Some("status 500"))];
         let voters = failing.map(|(host, failure)| voter(host, 1, failure)).into();
         assert_eq!(summary(votes(voters, Some(1))), "1 of 4 clients served (status 500: 2, banned: 1)");
+        let old = |idle_s| summary(votes(vec![voter(1, 45, None), voter(2, 50, None)], Some(idle_s)));
+        assert_eq!(old(45), "no client for 45s; before that, 2 of 2 served");
+        assert_eq!(old(1), "no vote for 45s; before that, 2 of 2 served");
         assert_eq!(summary(votes(Vec::new(), Some(9))), "no recent client counts for the verdict");
         assert_eq!(summary(votes(Vec::new(), Some(480))), "no client since 03:12");
         assert_eq!(summary(votes(Vec::new(), None)), "no client since 2027-01-01");

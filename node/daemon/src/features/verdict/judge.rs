@@ -185,7 +185,16 @@ impl Judge {
             return;
         }
         if called_for > Level::Ok {
-            self.finding = self.tally();
+            let tally = self.tally();
+            // Clients that are served again must not make the outage look smaller than it was.
+            if tally.failing < self.finding.failing
+                && self.recovered > self.last_failure
+                && called_for < self.level
+            {
+                self.finding.phase = AlarmPhase::Recovering;
+            } else if tally.failing >= self.finding.failing || self.recovered <= self.last_failure {
+                self.finding = tally;
+            }
         } else if self.finding.phase == AlarmPhase::Active {
             self.finding.phase = if has_expired { AlarmPhase::Expiring } else { AlarmPhase::Recovering };
         }

@@ -15,6 +15,7 @@
 //! | `judge` | the rule |
 //! | `regulars` | the clients whose failures count most |
 //! | `service` | applies the rule to a service and its servers |
+//! | `served` | whether servers that fail their health checks still serve clients |
 //! | `site_test` | when a site is tested, and what the results mean |
 //! | `record`, `records` | the state of one service, and of all |
 //! | `sampler`, `tester`, `exchange`, `saved` | the drivers: workers, tests, other nodes, the disk |
@@ -32,6 +33,7 @@ pub mod regulars;
 mod remedy;
 pub(crate) mod sampler;
 mod saved;
+mod served;
 pub mod service;
 pub mod site_test;
 pub(crate) mod status;
@@ -47,6 +49,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use cygnet_base::clock::unix_ms;
 use cygnet_base::time::{Time, milliseconds};
 use cygnet_config::model::DataPath;
+use cygnet_ha::vip::ranking::fitness::{Check, CheckState};
 use cygnet_traffic::health::site_test::TestRequest;
 use cygnet_traffic::plan::{Plan, ServicePlan};
 use parking_lot::Mutex;
@@ -56,7 +59,6 @@ use tokio::sync::watch;
 use self::judge::is_quarter;
 use self::record::Record;
 use self::records::Records;
-use self::site_test::SiteTest;
 
 use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::features::health::Monitor;
@@ -77,11 +79,19 @@ pub(crate) struct Verdicts {
     records: Mutex<Records>,
     /// The records' time at the start of this process. It continues that of the old process of an upgrade.
     origin: Time,
-    /// The sites whose test has failed here while another node passed it, and has not passed since; with the reason.
-    only_here: watch::Sender<BTreeMap<String, String>>,
+    /// The sites whose test has not passed.
+    results: watch::Sender<BTreeMap<String, SiteResult>>,
     /// Notifies of each reading of the workers.
     sampled: watch::Sender<()>,
     is_awaited: AtomicBool,
+}
+
+/// The test of a site that has not passed on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SiteResult {
+    pub(crate) state: CheckState,
+    /// Describes the failure, if another node has passed the test since it began.
+    local_failure: Option<String>,
 }
 
 /// The features that the sampler and the tester read.
@@ -117,13 +127,15 @@ impl Verdicts {
         let UpgradeData { now, records, only_here } = node.inherited.of::<Self>().unwrap_or_default();
         // The new process of an upgrade may preempt like any other that starts. A holder has nothing to wait for.
         let holds = node.inherited.held.as_ref().is_some_and(|held| !held.is_empty());
+        let inherited =
+            |(site, why)| (site, SiteResult { state: CheckState::FailsHere, local_failure: Some(why) });
         Self {
             is_awaited: AtomicBool::new(traffic.is_some() && !holds),
             node,
             traffic,
             records: Mutex::new(Records::inherit(records)),
             origin: now,
-            only_here: watch::Sender::new(only_here),
+            results: watch::Sender::new(only_here.into_iter().map(inherited).collect()),
             sampled: watch::Sender::default(),
         }
     }
@@ -147,34 +159,29 @@ impl Verdicts {
         self.is_awaited() && self.plan().service(service).is_some_and(|site| TestRequest::of(site).is_some())
     }
 
-    /// Notifies of changes of [`Self::add_inabilities`].
-    pub(crate) fn changes(&self) -> watch::Receiver<BTreeMap<String, String>> {
-        self.only_here.subscribe()
+    /// The sites whose test has not passed.
+    pub(crate) fn results(&self) -> watch::Receiver<BTreeMap<String, SiteResult>> {
+        self.results.subscribe()
+    }
+
+    /// The sites whose test has failed here while another node passed it, and has not passed since; with the reason.
+    fn local_failures(&self) -> BTreeMap<String, String> {
+        let results = self.results.borrow();
+        results.iter().filter_map(|(site, it)| Some((site.clone(), it.local_failure.clone()?))).collect()
     }
 
     /// Adds the sites whose test has a local failure, unless they have another inability.
     pub(crate) fn add_inabilities(&self, inabilities: &mut Inabilities) {
-        for (service, why) in self.only_here.borrow().iter() {
-            let inability = Inability { why: Obstacle::Other(why.clone()), is_here: true };
-            inabilities.entry(service.clone()).or_insert(inability);
+        for (site, why) in self.local_failures() {
+            inabilities
+                .entry(site)
+                .or_insert(Inability { why: Obstacle::new(Check::SiteTest, why), is_here: true });
         }
     }
 
-    /// The sites of [`Self::add_inabilities`]. They count in the ranking, whatever else is wrong with them.
-    pub(crate) fn local_failures(&self) -> Vec<String> {
-        self.only_here.borrow().keys().cloned().collect()
-    }
-
-    /// See [`SiteTest::may_be_worse_here`]. A sole node has none to compare with, and may preempt other routers.
-    pub(crate) fn may_be_worse_here(&self) -> bool {
-        let has_peer = self.node.view().balancers().next().is_some();
-        has_peer
-            && self
-                .records
-                .lock()
-                .iter()
-                .filter_map(|(_, it)| it.test.as_ref())
-                .any(SiteTest::may_be_worse_here)
+    /// Whether the servers of a service have just served a client, so that failed health checks are no outage.
+    pub(crate) fn is_served_despite_checks(&self, service: &str) -> bool {
+        self.records.lock().get(service).is_some_and(|record| record.served.is_fresh(self.now()))
     }
 
     /// This node's alarms, by service.
@@ -277,7 +284,7 @@ impl Lifecycle for Verdicts {
 
     fn upgrade_data(&self) -> UpgradeData {
         let records = self.records.lock().upgrade_data();
-        let mut only_here = self.only_here.borrow().clone();
+        let mut only_here = self.local_failures();
         only_here.retain(|service, _| records.contains_key(service));
         UpgradeData { now: self.now(), records, only_here }
     }

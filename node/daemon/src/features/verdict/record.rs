@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::judge::Judge;
 use super::remedy;
 use super::saved::SavedService;
+use super::served::Served;
 use super::service::ServiceJudge;
 use super::site_test::SiteTest;
 use crate::types::verdict::{Alarm, AlarmPhase, Level, ServiceVotes, Voter};
@@ -29,6 +30,8 @@ pub(super) struct Record {
     /// The sum of the counters that grow with each client.
     #[serde(skip)]
     pub(super) activity: u64,
+    #[serde(skip)]
+    pub(super) served: Served,
 }
 
 impl Record {

@@ -11,12 +11,13 @@ use cygnet_base::time::Time;
 use cygnet_config::model::Idle;
 use cygnet_ha::vip::Role;
 use cygnet_traffic::health::Health;
-use cygnet_traffic::outcome::{ClientResult, FailureCause, Outcome};
+use cygnet_traffic::outcome::{ClientResult, FailureCause, FailureKind, Outcome};
 use cygnet_traffic::plan::{Plan, Sample, ServerPlan, ServicePlan, client_id};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::Handles;
 use super::record::Record;
+use super::served::Second;
 use super::service::{Duty, Round};
 use crate::base::costly::aside;
 use crate::shared::ability::vips_of;
@@ -54,12 +55,16 @@ fn step(handles: &Handles) {
             continue;
         }
         let record = records.of(service);
-        let mut round = read_round(handles, service, own.remove(&*service.name).unwrap_or_default(), record);
+        let (mut round, second) =
+            read_round(handles, service, own.remove(&*service.name).unwrap_or_default(), record);
         let is_regular = |sample: &&Sample| record.judge.regulars.contains(client_id(sample.client));
         for sample in refused.of(service).iter().filter(is_regular) {
             sample.add_to(&mut round.clients);
         }
         record_clients(record, service, &round, now);
+        if service.check.is_some() {
+            record.served.step(now, second, lacks_servers(handles, service));
+        }
         if round.clients.is_empty() && record.judge.is_idle() {
             continue;
         }
@@ -67,7 +72,7 @@ fn step(handles: &Handles) {
         let is_drained_preview =
             || is_drained(handles, service) && idle.get(&*service.name) == Some(&Idle::Preview);
         let duty = if record.has_local_failure()
-            || (is_explained(handles, &plan, service) && !is_drained_preview())
+            || (is_explained(handles, &plan, service, record.served.is_fresh(now)) && !is_drained_preview())
         {
             Duty::Explained
         } else {
@@ -129,18 +134,32 @@ fn take_samples(plan: &Plan) -> (HashMap<&str, Vec<Sample>>, RefusedEarly<'_>) {
 }
 
 /// Takes the samples of a service's servers, and adds them to its `own`.
-fn read_round(handles: &Handles, service: &ServicePlan, own: Vec<Sample>, record: &Record) -> Round {
+fn read_round(
+    handles: &Handles,
+    service: &ServicePlan,
+    own: Vec<Sample>,
+    record: &Record,
+) -> (Round, Second) {
+    let mut is_served = false;
     let mut round = Round { clients: own, servers: Vec::new() };
     for (position, server) in service.servers.iter().enumerate().filter(|(_, server)| server.state.is_used())
     {
         let samples = server.state.take_samples();
         samples.iter().for_each(|sample| sample.add_to(&mut round.clients));
+        is_served |=
+            position < service.regular && samples.iter().any(|it| it.result() == ClientResult::Served);
         let may_have_votes = !samples.is_empty() || !record.judge.servers().is_empty();
         if may_have_votes && position < service.regular && is_usable(handles, service, server) {
             round.servers.push(((server.name.to_string(), server.address.to_string()), samples));
         }
     }
-    round
+    let is_error = |it: &Sample| matches!(it.result(), ClientResult::Failed(cause) if cause.kind() != FailureKind::Refusal);
+    let second = match is_served {
+        true => Second::Served,
+        false if round.clients.iter().any(is_error) => Second::Failed,
+        false => Second::Quiet,
+    };
+    (round, second)
 }
 
 /// Notes the time of the last client, and has the site tested if that is due.
@@ -168,14 +187,15 @@ fn is_drained(handles: &Handles, service: &ServicePlan) -> bool {
     service.regular().iter().all(|server| health(server) == Health::Drained)
 }
 
-/// Whether the service is unavailable for a reason that has a condition of its own.
-fn is_explained(handles: &Handles, plan: &Plan, service: &ServicePlan) -> bool {
-    let lacks_servers = |service: &ServicePlan| {
-        !service.regular().is_empty() && !service.regular().iter().any(|it| is_usable(handles, service, it))
-    };
+fn lacks_servers(handles: &Handles, service: &ServicePlan) -> bool {
+    !service.regular().is_empty() && !service.regular().iter().any(|it| is_usable(handles, service, it))
+}
+
+/// Whether the service is unavailable for a reason that has a condition of its own. `is_served`: its servers serve clients.
+fn is_explained(handles: &Handles, plan: &Plan, service: &ServicePlan, is_served: bool) -> bool {
     let mut login_services = service.settings.auth_services().filter_map(|name| plan.service(name));
-    lacks_servers(service)
-        || login_services.any(|login| lacks_servers(login))
+    (!is_served && lacks_servers(handles, service))
+        || login_services.any(|login| lacks_servers(handles, login))
         || matches!(service.tls, Some(Err(_)))
         || handles.expiry.flaws.is_refused(&service.name)
         || plan.local_problem(&service.name, unix_s()).is_some()

@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use cygnet_base::time::Time;
+use cygnet_ha::vip::ranking::fitness::{CheckState, Elsewhere, compare};
 use cygnet_traffic::health::site_test::SiteTestResult;
 use serde::{Deserialize, Serialize};
 
@@ -24,28 +25,6 @@ const FAILING_INTERVAL: Duration = Duration::from_secs(5);
 /// each other at once, so that a page that fails only now and then is unlikely to look like a fault of one node.
 const COMPARED_FOR: Duration = Duration::from_secs(4);
 
-/// Whether another node passes a test that has not passed here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Elsewhere {
-    Passes,
-    DoesNotPass,
-    /// No other node has responded.
-    Unknown,
-}
-
-/// Whether the other nodes pass the test while it fails on this node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-enum Comparison {
-    #[default]
-    Missing,
-    Alike,
-    /// Another node has passed each test since the one that began at this time.
-    Suspected(Time),
-    OnlyHere,
-    /// The failure was this node's alone, and now the others fail too. That is no sign that this node has recovered.
-    FirstHere,
-}
-
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SiteTest {
     /// Identifies the request.
@@ -57,13 +36,21 @@ pub struct SiteTest {
     is_wanted: bool,
     #[serde(skip)]
     is_running: bool,
-    comparison: Comparison,
+    /// Has a meaning while the last result is an error.
+    #[serde(default)]
+    state: CheckState,
+    /// Another node has passed each test since the one that began at this time, but not for long enough yet.
+    #[serde(default)]
+    suspected: Option<Time>,
+    /// Since the start or `node ready`, the test has neither passed, nor failed on all nodes.
+    #[serde(default)]
+    is_unproven: bool,
 }
 
 impl SiteTest {
     #[must_use]
     pub fn new(id: u64, must_pass: bool) -> Self {
-        Self { id, must_pass, ..Self::default() }
+        Self { id, must_pass, is_unproven: true, ..Self::default() }
     }
 
     #[must_use]
@@ -99,25 +86,32 @@ impl SiteTest {
     /// Whether the test has failed while another node passed it, and has not passed since.
     #[must_use]
     pub fn has_local_failure(&self) -> bool {
-        self.fails() && matches!(self.comparison, Comparison::OnlyHere | Comparison::FirstHere)
+        self.fails() && matches!(self.state, CheckState::FailsHere | CheckState::FailedHereFirst)
     }
 
     /// Whether the test has a local failure, and another node still passes it.
     #[must_use]
     pub fn fails_only_here(&self) -> bool {
-        self.fails() && self.comparison == Comparison::OnlyHere
+        self.fails() && self.state == CheckState::FailsHere
     }
 
-    /// Whether this node may serve the site worse than another one, so that it must not preempt. The ranking cannot see
-    /// that while the other node has lost the site too, or has not repeated the test.
+    /// The entry for the node's record of fitness; `None` if nothing speaks against this node.
     #[must_use]
-    pub fn may_be_worse_here(&self) -> bool {
-        self.has_local_failure() || self.has_uncompared_error()
+    pub fn state(&self) -> Option<CheckState> {
+        if self.has_error() {
+            return Some(self.state);
+        }
+        let is_overdue = self.is_unproven && self.must_pass && (self.is_wanted || self.is_running);
+        (is_overdue || self.awaits_server()).then_some(CheckState::Pending)
     }
 
-    fn has_uncompared_error(&self) -> bool {
+    fn has_error(&self) -> bool {
         matches!(self.result, Some(SiteTestResult::Doubtful(_) | SiteTestResult::Failed(_)))
-            && matches!(self.comparison, Comparison::Missing | Comparison::Suspected(_))
+    }
+
+    /// Whether a site that has worked could not be tested yet. It may be broken on this node when its servers return.
+    fn awaits_server(&self) -> bool {
+        self.is_unproven && self.must_pass && self.result == Some(SiteTestResult::NoServer)
     }
 
     /// Whether the last test leaves open if another node is better. `needs_peer`: a failure that no other node has
@@ -127,17 +121,21 @@ impl SiteTest {
         if self.result.is_none() {
             return self.is_wanted || self.is_running;
         }
-        match self.comparison {
-            Comparison::Missing => self.is_running || (self.fails() && needs_peer),
-            Comparison::Suspected(_) => true,
-            Comparison::Alike | Comparison::OnlyHere | Comparison::FirstHere => false,
-        }
+        self.suspected.is_some()
+            || (self.state == CheckState::Pending && (self.is_running || (self.fails() && needs_peer)))
     }
 
     /// The node has started or is made ready, or the site has changed.
     pub fn want_now(&mut self) {
         self.is_wanted = true;
         self.began = None;
+    }
+
+    /// The node is made ready, so earlier passes prove nothing.
+    pub fn expire(&mut self) {
+        self.is_unproven = true;
+        self.outdate();
+        self.want_now();
     }
 
     /// This node may get the site's address, so the last result should be a recent one.
@@ -160,14 +158,14 @@ impl SiteTest {
     /// If a test is due: when the last one began, by which the tests take turns.
     #[must_use]
     pub fn due(&self, now: Time) -> Option<Time> {
-        let interval = match self.comparison {
-            Comparison::Suspected(_) => Duration::ZERO,
+        let interval = match self.result {
+            _ if self.suspected.is_some() => Duration::ZERO,
             _ if self.fails() => FAILING_INTERVAL,
-            _ if self.result == Some(SiteTestResult::NoServer) => NO_SERVER_INTERVAL,
+            Some(SiteTestResult::NoServer) => NO_SERVER_INTERVAL,
             _ => INTERVAL,
         };
         let has_rested = self.began.is_none_or(|began| now.since(began) >= interval);
-        ((self.is_wanted || self.fails()) && has_rested && !self.is_running)
+        ((self.is_wanted || self.fails() || self.awaits_server()) && has_rested && !self.is_running)
             .then(|| self.began.unwrap_or_default())
     }
 
@@ -185,10 +183,12 @@ impl SiteTest {
             return true;
         }
         self.must_pass |= matches!(result, SiteTestResult::Passed(_));
-        self.is_running = matches!(result, SiteTestResult::Doubtful(_) | SiteTestResult::Failed(_));
+        self.is_unproven &= !matches!(result, SiteTestResult::Passed(_) | SiteTestResult::Skipped(_));
         self.result = Some(result);
+        self.is_running = self.has_error();
         if !self.is_running {
-            self.comparison = Comparison::Missing;
+            self.state = CheckState::Pending;
+            self.suspected = None;
         }
         self.is_running
     }
@@ -197,17 +197,12 @@ impl SiteTest {
         self.is_running = false;
         self.must_pass |= elsewhere == Elsewhere::Passes;
         let began = self.began.unwrap_or_default();
-        self.comparison = match (elsewhere, self.comparison) {
-            (Elsewhere::DoesNotPass, Comparison::OnlyHere | Comparison::FirstHere) => Comparison::FirstHere,
-            (Elsewhere::Passes, Comparison::FirstHere) => Comparison::OnlyHere,
-            (Elsewhere::DoesNotPass, _) => Comparison::Alike,
-            (Elsewhere::Passes, Comparison::Missing | Comparison::Alike) => Comparison::Suspected(began),
-            (Elsewhere::Passes, Comparison::Suspected(since)) if began.since(since) >= COMPARED_FOR => {
-                Comparison::OnlyHere
-            }
-            (Elsewhere::Unknown, Comparison::Suspected(_)) => Comparison::Missing,
-            (Elsewhere::Passes | Elsewhere::Unknown, unchanged) => unchanged,
-        };
+        let is_new = matches!(self.state, CheckState::Pending | CheckState::FailsEverywhere);
+        let suspected = (is_new && elsewhere == Elsewhere::Passes).then(|| self.suspected.unwrap_or(began));
+        self.suspected = suspected.filter(|since| began.since(*since) < COMPARED_FOR);
+        self.state =
+            if self.suspected.is_some() { CheckState::Pending } else { compare(self.state, elsewhere) };
+        self.is_unproven &= self.state != CheckState::FailsEverywhere;
     }
 
     /// Takes the result of a test that another node or a planned move has requested. If it is news, a regular test follows.
@@ -216,6 +211,6 @@ impl SiteTest {
         self.must_pass |= passes;
         self.is_wanted |= passes != matches!(self.result, Some(SiteTestResult::Passed(_)));
         // Another node has sent a request, so it can probably repeat our test too.
-        self.is_wanted |= self.has_uncompared_error();
+        self.is_wanted |= self.has_error() && self.state == CheckState::Pending;
     }
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cygnet_ha::vip::Role;
+use cygnet_ha::vip::ranking::fitness::Elsewhere;
 use cygnet_traffic::health::site_test::{self, SiteTestResult, TestRequest};
 use cygnet_traffic::plan::ServicePlan;
 use futures_util::future::join_all;
@@ -13,8 +14,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::records::TESTED_SITES_MAX;
-use super::site_test::{Elsewhere, SiteTest};
-use super::{Handles, Verdicts};
+use super::site_test::SiteTest;
+use super::{Handles, SiteResult, Verdicts};
 use crate::shared::peer::Peers;
 use crate::shared::peer::comparison::{TestKind, compare};
 use crate::types::facts::Presence;
@@ -110,11 +111,7 @@ async fn run_batch(verdicts: Arc<Verdicts>, peers: Arc<Peers>, tests: Vec<Test>)
     let responses = compare(&peers, TestKind::Site, names, PEER_TIMEOUT).await;
     for test in open {
         let elsewhere =
-            match responses.iter().map(|it| it.passed.iter().any(|name| **name == *test.0.name)).max() {
-                Some(true) => Elsewhere::Passes,
-                Some(false) => Elsewhere::DoesNotPass,
-                None => Elsewhere::Unknown,
-            };
+            Elsewhere::of(responses.iter().map(|it| it.passed.iter().any(|name| **name == *test.0.name)));
         update(&verdicts, test, |it| it.compare(elsewhere));
     }
     tests.len()
@@ -140,20 +137,21 @@ fn update<T>(
 fn publish(verdicts: &Verdicts) {
     let records = verdicts.records.lock();
     let plan = records.plan();
-    let mut only_here = BTreeMap::new();
-    for (name, record) in records.iter().filter(|(_, record)| record.has_local_failure()) {
-        if let Some(test) = plan.service(name).and_then(|site| record.failing_test(site)) {
-            let why = match record.test.as_ref().is_some_and(SiteTest::fails_only_here) {
-                true => "the test fails only on this node",
-                false => "the test failed on this node before it failed on the others",
-            };
-            only_here.insert(name.clone(), format!("{why} ({test})"));
-        }
+    let mut results = BTreeMap::new();
+    for (name, record) in records.iter() {
+        let Some((test, state)) = record.test.as_ref().and_then(|test| Some((test, test.state()?))) else {
+            continue;
+        };
+        let failure = plan.service(name).and_then(|site| record.failing_test(site));
+        let local_failure =
+            failure.filter(|_| test.has_local_failure()).map(|failure| match test.fails_only_here() {
+                true => format!("the test fails only on this node ({failure})"),
+                false => format!("the test failed on this node before it failed on the others ({failure})"),
+            });
+        results.insert(name.clone(), SiteResult { state, local_failure });
     }
-    drop(records);
-    if *verdicts.only_here.borrow() != only_here {
-        verdicts.only_here.send_replace(only_here);
-    }
+    // The lock keeps two callers from publishing out of order.
+    verdicts.results.send_if_modified(|known| std::mem::replace(known, results) != *known);
 }
 
 /// Tests these sites for another node, and returns those that pass.
@@ -206,15 +204,16 @@ pub(crate) async fn failing_elsewhere(verdicts: &Verdicts, peers: &Arc<Peers>) -
     failing
 }
 
-/// Tests the most used sites, and waits until the ranking knows of those that fail only here.
-pub(crate) async fn retest(verdicts: &Verdicts) {
+/// Has the most used sites tested anew. With `waits`, returns once the ranking knows of those that fail only here.
+pub(crate) async fn retest(verdicts: &Verdicts, waits: bool) {
     let plan = verdicts.plan();
     let sites = verdicts.records.lock().expected_sites(&plan);
     for site in &sites {
-        if let Some(test) = &mut verdicts.records.lock().of(site).test {
-            test.outdate();
-            test.want_now();
-        }
+        verdicts.records.lock().of(site).test.iter_mut().for_each(SiteTest::expire);
+    }
+    publish(verdicts);
+    if !waits {
+        return;
     }
     let is_open = |site: &&Arc<ServicePlan>| {
         let records = verdicts.records.lock();

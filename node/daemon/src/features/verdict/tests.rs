@@ -4,12 +4,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cygnet_base::time::Time;
+use cygnet_ha::vip::ranking::fitness::{CheckState, Elsewhere};
 use cygnet_traffic::health::site_test::SiteTestResult;
 use cygnet_traffic::outcome::{ClientResult, FailureCause, Outcome};
 use cygnet_traffic::plan::Sample;
 
 use super::service::{Duty, Round, ServiceJudge};
-use super::site_test::{Elsewhere, SiteTest};
+use super::site_test::SiteTest;
 use super::status;
 use crate::types::findings::Findings;
 use crate::types::verdict::{Alarm, AlarmPhase, Level};
@@ -199,17 +200,17 @@ fn an_error_fails_the_test_only_once_it_has_passed_and_seconds_of_comparisons_mo
     let refused = SiteTestResult::Doubtful("status 404".into());
     let mut test = SiteTest::new(1, false);
     for (second, elsewhere, fails, is_only_here) in [
-        (0, Elsewhere::DoesNotPass, false, false),
+        (0, Elsewhere::Fails, false, false),
         (10, Elsewhere::Passes, true, false),
         (11, Elsewhere::Passes, true, false),
-        (12, Elsewhere::DoesNotPass, true, false),
+        (12, Elsewhere::Fails, true, false),
         (20, Elsewhere::Passes, true, false),
         (21, Elsewhere::Unknown, true, false),
         (30, Elsewhere::Passes, true, false),
         (33, Elsewhere::Passes, true, false),
         (34, Elsewhere::Passes, true, true),
         (50, Elsewhere::Unknown, true, true),
-        (60, Elsewhere::DoesNotPass, true, false),
+        (60, Elsewhere::Fails, true, false),
     ] {
         test.on_clients(true);
         assert!(try_test(&mut test, second, &refused, elsewhere));
@@ -225,8 +226,8 @@ fn a_local_failure_outlasts_an_outage_of_all_nodes_and_ends_when_the_test_passes
     for (second, result, elsewhere, is_local, is_only_here) in [
         (0, &failed, Elsewhere::Passes, false, false),
         (4, &failed, Elsewhere::Passes, true, true),
-        (10, &failed, Elsewhere::DoesNotPass, true, false),
-        (20, &SiteTestResult::NoServer, Elsewhere::DoesNotPass, true, false),
+        (10, &failed, Elsewhere::Fails, true, false),
+        (20, &SiteTestResult::NoServer, Elsewhere::Fails, true, false),
         (30, &failed, Elsewhere::Passes, true, true),
         (40, &SiteTestResult::Passed(String::new()), Elsewhere::Unknown, false, false),
     ] {
@@ -241,14 +242,14 @@ fn a_local_failure_outlasts_an_outage_of_all_nodes_and_ends_when_the_test_passes
 
 #[test]
 fn an_error_that_no_other_node_has_repeated_forbids_preemption_until_one_does() {
-    let refused = SiteTestResult::Doubtful("status 500".into());
+    let refused = SiteTestResult::Doubtful("status 403".into());
     let mut test = SiteTest::new(1, false);
     test.want_now();
     assert!(try_test(&mut test, 0, &refused, Elsewhere::Unknown));
-    assert!(test.may_be_worse_here() && test.due(at(100)).is_none());
+    assert!(test.state() == Some(CheckState::Pending) && test.due(at(100)).is_none());
     test.record_for_comparison(&refused);
-    assert!(try_test(&mut test, 100, &refused, Elsewhere::DoesNotPass));
-    assert!(!test.may_be_worse_here());
+    assert!(try_test(&mut test, 100, &refused, Elsewhere::Fails));
+    assert_eq!(test.state(), Some(CheckState::FailsEverywhere));
 }
 
 #[test]
@@ -301,4 +302,22 @@ fn a_test_that_found_no_server_is_repeated_within_a_second_while_clients_come() 
     assert!(try_test(&mut test, 0, &SiteTestResult::NoServer, Elsewhere::Unknown));
     test.on_clients(false);
     assert!(try_test(&mut test, 1, &SiteTestResult::Passed(String::new()), Elsewhere::Unknown));
+}
+
+#[test]
+fn a_site_that_has_worked_is_pending_until_a_server_lets_its_test_pass() {
+    let passed = SiteTestResult::Passed(String::new());
+    let mut test = SiteTest::new(1, true);
+    test.want_now();
+    assert!(try_test(&mut test, 0, &SiteTestResult::NoServer, Elsewhere::Unknown));
+    assert_eq!(test.state(), Some(CheckState::Pending));
+    assert!(try_test(&mut test, 1, &passed, Elsewhere::Unknown), "a standby has no client to cause a test");
+    assert_eq!(test.state(), None);
+    test.expire();
+    assert_eq!(test.state(), Some(CheckState::Pending));
+
+    let mut never_passed = SiteTest::new(1, false);
+    never_passed.want_now();
+    assert!(try_test(&mut never_passed, 0, &SiteTestResult::NoServer, Elsewhere::Unknown));
+    assert_eq!(never_passed.state(), None);
 }

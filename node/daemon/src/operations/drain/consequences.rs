@@ -90,23 +90,17 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
     })
 }
 
-/// Whether `other` serves less only for files that this node cannot read any more either. This node would lose those
+/// Whether `other` serves less only for files or certificates that this node cannot read any more either. This node would lose those
 /// services at its next start, so they must not block its maintenance.
 fn lacks_only_common_files(facts: &Facts, other: &MemberFacts) -> bool {
     let Some(unable) = other.current_report().and_then(|report| report.unable.as_ref()) else { return false };
     let is_common = |(name, why): (&String, &Obstacle)| {
         let Some(service) = facts.services.iter().find(|service| service.name == *name) else { return false };
-        let file = service.reload_error.as_deref().and_then(first_path);
-        service.unable.is_some() || (file.is_some() && file == first_path(why.as_str()))
+        service.unable.is_some() || service.reload_check == Some(why.check)
     };
     unable.more == 0
         && unable.services.iter().all(is_common)
         && failed_rehearsal(facts, other, Shortfall::Addresses).is_none()
-}
-
-/// The file that a message is about. The reports of nodes have only the message.
-fn first_path(message: &str) -> Option<&str> {
-    message.split([' ', ':']).find(|word| word.starts_with('/'))
 }
 
 /// The addresses to hand over before the node gives them up, if any: a planned move breaks no connection.
@@ -124,7 +118,7 @@ pub(crate) fn planned_move(set: &NodeSet, change: &SetNode) -> Option<SwitchOver
 /// Connections would break, and `force` is not set. [`ErrorCode::TimedOut`] if an address may have moved all the same.
 pub(crate) fn record_move(set: &mut NodeSet, mut done: SwitchedOver, force: bool) -> Result<(), ApiError> {
     // An address can leave while the drain is prepared. The drain then has nothing to hand over.
-    done.refused.retain(|kept| !kept.is_not_held());
+    done.refused.retain(|kept| !kept.is_not_held);
     if !done.refused.is_empty() && !force {
         let stays = done.refused.iter().map(|kept| format!("{}: {}", kept.vip, kept.why));
         let stays: Vec<String> = stays.collect();
@@ -161,6 +155,7 @@ mod tests {
     use super::*;
     use crate::tests::fake::facts;
     use crate::types::report::Unable;
+    use cygnet_ha::vip::ranking::fitness::Check;
 
     fn request(admin: Admin, force: bool) -> SetNode {
         SetNode { admin, watch: false, author: "alice".into(), comment: String::new(), force, dry_run: false }
@@ -202,14 +197,14 @@ mod tests {
     #[test]
     fn a_file_that_both_nodes_lack_blocks_no_drain_and_is_named() {
         let mut poor = facts();
-        let services = [("web".to_owned(), "no certificate: /etc/web.pem: not found".into())].into();
+        let services = [("web".to_owned(), Obstacle::new(Check::Certificate, "web.pem: not found"))].into();
         poor.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
-        let mut drain = |error: Option<&str>| {
-            poor.services[0].reload_error = error.map(str::to_owned);
+        let mut drain = |check| {
+            poor.services[0].reload_check = check;
             consequences(&poor, &request(Admin::Drain, false)).ok().map(|set| set.lost.len())
         };
-        assert_eq!(drain(Some("/etc/web.pem: not found")), Some(1));
-        assert_eq!(drain(Some("cannot read /etc/404.html: not found")), None);
+        assert_eq!(drain(Some(Check::Certificate)), Some(1));
+        assert_eq!(drain(Some(Check::Files)), None);
         assert_eq!(drain(None), None);
     }
 

@@ -68,8 +68,8 @@ impl NodeDrain {
             return Ok(outcome);
         }
         // The node may take its addresses back at once, and the maintenance may have broken a site.
-        if outcome.changed && change.admin == Admin::Ready && !change.force {
-            tester::retest(&self.switchover.verdicts).await;
+        if outcome.changed && change.admin == Admin::Ready {
+            tester::retest(&self.switchover.verdicts, !change.force).await;
         }
         // The addresses must be taken back even if the client disconnects meanwhile.
         let task = task::spawn(async move {

@@ -13,6 +13,7 @@ use cygnet_base::events::Severity;
 use cygnet_ha::vip::VipView;
 use cygnet_ha::vip::driver::MoveRequest;
 use cygnet_ha::vip::ranking::MOVE_EVENT;
+use cygnet_ha::vip::ranking::fitness::Check;
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::on_a_witness;
@@ -82,7 +83,7 @@ impl SwitchoverApi for Switchover {
         for (node, site) in failing {
             let member = facts.members.iter_mut().find(|member| member.name == node);
             if let Some(report) = member.and_then(|member| member.report.as_mut()) {
-                let why = Obstacle::Other("the site's test does not pass there".to_owned());
+                let why = Obstacle::new(Check::SiteTest, "the site's test does not pass there");
                 report.unable.get_or_insert_default().services.entry(site).or_insert(why);
             }
         }

@@ -37,7 +37,7 @@ use crate::features::probes::Closed;
 use crate::features::servers::Servers;
 use crate::features::servers::status::{services, suspect_services};
 use crate::features::spread::limits;
-use crate::features::{countries, events, machines};
+use crate::features::{countries, events, machines, watch_mode};
 use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::reporting::page::PortFacts;
 use crate::shared::context::{NodeContext, Traffic};
@@ -193,6 +193,9 @@ impl FactSource for StatusCollector {
             roles,
             missing_routes: self.node.vip_views().iter().filter_map(missing_route).collect(),
             takeover: NodeReport::takeover_of(&self.node.vip_views()),
+            waits: NodeReport::waits_of(&self.node.vip_views()),
+            why_down: NodeReport::why_down_of(&self.node.vip_views()),
+            lacks_daemon: watch_mode::lacks_daemon(&self.node),
             connections,
             servers_usable,
             unix_ms: unix_ms(),

@@ -5,9 +5,10 @@
 //! 2. `verdict` derives the conditions from that data. A feature adds its own in its `status.rs`. This step is pure.
 //! 3. The worst condition is the [`Verdict`]. Metrics and alerts use the same conditions.
 //!    `agreement` adds that of a connected node, if it is worse.
-//! 4. `incidents` groups the conditions by their cause, for the status page.
+//! 4. `incidents` groups the conditions by their cause, for the status page. `causes` selects the lines of the short status.
 
 pub(crate) mod agreement;
+mod causes;
 pub(crate) mod collect;
 mod focus;
 mod incidents;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use cygnet_base::events::ConditionKind as Kind;
 use cygnet_base::names::FirstNames;
+use cygnet_ha::vip::ranking::fitness::Check;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::tls::{LOCAL_CERTIFICATE_PREFIX, Stage};
 
@@ -14,7 +15,7 @@ use crate::features::certificates::expiry::renewal;
 use crate::types::acme::is_acme;
 use crate::types::facts::{CertificateFacts, Facts, MemberFacts, ServiceFacts, Trouble, own_unable};
 use crate::types::findings::{Findings, Reason, VIP, Verdict, degraded, down, named, node, note, subject};
-use crate::types::health::is_on_the_node;
+use crate::types::health::{CHECK_THE_SERVER, is_on_the_node};
 use crate::types::obstacle::Obstacle;
 use crate::types::report::NodeReport;
 use crate::types::trouble_state::TroubleState;
@@ -33,6 +34,7 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
         check_certificates(service, found);
     }
     check_local_programs(facts, found);
+    check_partly_served(facts, found);
     check_servers(facts, found);
     for member in comparable_peers(facts) {
         check_peer_services(facts, member, found);
@@ -44,7 +46,7 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
 /// The kind of condition when a node cannot serve a service. `is_down`: no other node serves it either.
 fn inability_kind(why: &Obstacle, is_down: bool) -> Kind {
     match is_down {
-        true if *why == Obstacle::NoServer => Kind::NoServer,
+        true if why.check == Check::Servers => Kind::NoServer,
         true => Kind::ServiceDown,
         false => Kind::CannotServe,
     }
@@ -91,7 +93,51 @@ fn holds_any(report: &NodeReport, vips: &[String]) -> bool {
 
 /// Whether a node reports that it can serve a service. Without a report, it counts as unable.
 fn can_serve(report: &NodeReport, service: &str) -> bool {
-    report.unable.as_ref().is_some_and(|unable| unable.more == 0 && !unable.services.contains_key(service))
+    report.unable.as_ref().is_some_and(|unable| {
+        unable.more == 0 && unable.services.get(service).is_none_or(|why| !why.check.stops_service())
+    })
+}
+
+/// Whether a node lacks servers that fail their health checks on another node too, but serve its clients.
+fn is_served_despite_checks(facts: &Facts, service: &str, why: &Obstacle) -> bool {
+    let mut unable = facts.members.iter().filter_map(|member| report_of(facts, member)?.unable.as_ref());
+    why.check == Check::Servers
+        && unable.any(|it| it.services.get(service).is_some_and(|other| other.check == Check::HealthChecks))
+}
+
+/// The failed checks of all nodes that leave some clients served. If most of them fail, their votes say so.
+fn check_partly_served(facts: &Facts, found: &mut Findings) {
+    for member in &facts.members {
+        let Some(unable) = report_of(facts, member).and_then(|report| report.unable.as_ref()) else {
+            continue;
+        };
+        let mut causes: BTreeMap<&Obstacle, Vec<&str>> = BTreeMap::new();
+        for (name, why) in unable.services.iter().filter(|(_, why)| !why.check.stops_service()) {
+            causes.entry(why).or_default().push(name);
+        }
+        let node = &member.name;
+        for (why, names) in causes {
+            let (kind, remedy) = match why.check {
+                Check::HealthChecks => {
+                    (Kind::ServerFailed, "add servers, or raise the `timeout` of the check".to_owned())
+                }
+                Check::Uploads => (Kind::CannotServe, format!("free space on that disk of {node}")),
+                _ => (
+                    Kind::CannotServe,
+                    format!("`ss -s` on {node} shows what uses them; or widen ip_local_port_range"),
+                ),
+            };
+            let reason = |names: &[&str]| match kind {
+                Kind::ServerFailed => degraded(format!("{}: {why}", named(names)), &remedy),
+                _ => degraded(
+                    format!("{node} cannot serve all clients of {}: {why}", FirstNames(names)),
+                    &remedy,
+                ),
+            };
+            found.add_line(reason(&names));
+            names.iter().for_each(|name| found.add_grouped(kind, &subject(name), reason(&[name])));
+        }
+    }
 }
 
 /// Services that this node cannot serve. They are unavailable unless another node holds their addresses and
@@ -100,6 +146,9 @@ fn check_unserved(facts: &Facts, found: &mut Findings) {
     let mut causes: BTreeMap<(&Obstacle, Option<&str>), Vec<&ServiceFacts>> = BTreeMap::new();
     for service in &facts.services {
         if let Some(why) = &service.unable {
+            if is_served_despite_checks(facts, &service.name, why) {
+                continue;
+            }
             causes.entry((why, served_by(facts, service))).or_default().push(service);
         } else {
             // The service is available at its other addresses.
@@ -137,30 +186,37 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
             && it.troubles.is_empty()
             && it.primaries.len() < 2
     };
-    let lacks_role = *why == Obstacle::NoServer && services.iter().all(lacks_role);
-    let is_undecided =
-        *why == Obstacle::NoServer && services.iter().all(|service| withholds_primaries(service));
-    let has_deposed =
-        *why == Obstacle::NoServer && services.iter().all(|service| !service.deposed.is_empty());
-    let counts = match services {
+    let has_no_server = why.check == Check::Servers;
+    let lacks_role = has_no_server && services.iter().all(lacks_role);
+    let is_undecided = has_no_server && services.iter().all(|service| withholds_primaries(service));
+    let has_deposed = has_no_server && services.iter().all(|service| !service.deposed.is_empty());
+    let troubles =
+        services.iter().flat_map(|service| &service.troubles).filter(|it| has_no_server && it.here);
+    let troubles: Vec<&Trouble> = troubles.collect();
+    let counts = match (services, &troubles[..]) {
         _ if has_deposed => " (the only primary is deposed)".to_owned(),
         _ if lacks_role => " (none has the required role)".to_owned(),
         _ if is_undecided => " (several are primaries, and the one in use is not known here)".to_owned(),
-        [one] if *why == Obstacle::NoServer => {
+        (_, [one]) => format!(": server {} is {}", one.label(), one.what),
+        (_, [first, more @ ..]) => {
+            format!(": server {} is {}; {} more failed", first.label(), first.what, more.len())
+        }
+        ([one], []) if has_no_server => {
             format!(" ({} drained, {} failed)", one.servers_drained, one.servers_failed.len())
         }
         _ => String::new(),
     };
     let drained = |service: &&ServiceFacts| service.servers_drained > 0 && service.servers_failed.is_empty();
-    let remedy = match why {
+    let remedy = match troubles.first() {
         _ if has_deposed => "cygnet server list",
         _ if lacks_role => "promote or demote one; `cygnet server list` shows their roles",
         _ if is_undecided => "restore the link to the other nodes, or stop or demote the wrong primary",
-        Obstacle::NoServer if services.iter().all(drained) => {
+        _ if !has_no_server => "cygnet events",
+        _ if services.iter().all(drained) => {
             "`cygnet server list` shows the drained servers; return one with `cygnet server ready SERVER`, or through its agent if that has drained it"
         }
-        Obstacle::NoServer => "cygnet server list --failed",
-        _ => "cygnet events",
+        Some(first) if first.remedy != CHECK_THE_SERVER => &first.remedy,
+        _ => "cygnet server list --failed",
     };
     match is_down {
         true => down(format!("{}: {why}{counts}", named(&names)), remedy),
@@ -301,21 +357,27 @@ pub(super) fn lost_servers(service: &ServiceFacts) -> Vec<&Trouble> {
     service.troubles.iter().filter(counts).collect()
 }
 
-/// Missing servers of services that have fewer usable servers than needed, grouped by machine.
+/// Missing servers of services that have fewer usable servers than needed.
 fn check_servers(facts: &Facts, found: &mut Findings) {
-    let mut hosts: BTreeMap<(&str, bool), Vec<(&ServiceFacts, &Trouble)>> = BTreeMap::new();
     for service in &facts.services {
-        let lost = lost_servers(service);
-        if let [first, more @ ..] = &lost[..] {
+        if let [first, more @ ..] = &lost_servers(service)[..] {
             let more = if more.is_empty() { String::new() } else { format!("; {} more failed", more.len()) };
             let reason = degraded(format!("{}{more}", describe_lost_server(service, first)), &first.remedy);
             found.add_grouped(Kind::ServerFailed, &subject(&service.name), reason);
         }
-        for trouble in lost {
+    }
+    add_server_lines(facts, |_| true, found);
+}
+
+/// The lines about the missing servers of some services, grouped by machine.
+pub(super) fn add_server_lines(facts: &Facts, is_wanted: fn(&&ServiceFacts) -> bool, found: &mut Findings) {
+    let mut hosts: BTreeMap<(&str, bool), Vec<(&ServiceFacts, &Trouble)>> = BTreeMap::new();
+    for service in facts.services.iter().filter(is_wanted) {
+        for trouble in lost_servers(service) {
             hosts.entry((&trouble.host, trouble.here)).or_default().push((service, trouble));
         }
     }
-    let all = |service: &ServiceFacts| service.servers > 0 && service.unable == Some(Obstacle::NoServer);
+    let all = |service: &ServiceFacts| service.servers > 0 && service.has_no_server();
     let whole = facts.services.iter().filter(|service| service.servers > 0).all(all);
     let is_remote = hosts.values().flatten().all(|(_, trouble)| !is_on_the_node(&trouble.address));
     if whole && is_remote && hosts.len() > 2 {
@@ -369,7 +431,7 @@ fn check_peer_services(facts: &Facts, member: &MemberFacts, found: &mut Findings
     let Some(unable) = &report.unable else { return };
     let here = |name: &str| facts.services.iter().find(|service| service.name == name);
     let mut causes: BTreeMap<(bool, &Obstacle), Vec<&str>> = BTreeMap::new();
-    for (name, why) in &unable.services {
+    for (name, why) in unable.stopped().filter(|(name, why)| !is_served_despite_checks(facts, name, why)) {
         let holds = match here(name) {
             // The service is already listed for this node.
             Some(service) if service.unable.is_some() => continue,

@@ -7,7 +7,7 @@ use cygnet_ha::vip::Role;
 
 use crate::features::cluster::status::{has_stopped_log, runs_diverged_config, version_behind};
 use crate::features::local_files;
-use crate::types::facts::{ConfigFacts, Facts, MemberFacts};
+use crate::types::facts::{ConfigFacts, Facts, MemberFacts, own_unable};
 use crate::types::findings::{Condition, Verdict};
 use crate::types::report::Unfit;
 
@@ -147,7 +147,10 @@ impl<'f> NodeRoles<'f> {
         if member.here {
             let roles = facts.vips.iter().map(|vip| (vip.name.as_str(), vip.role)).collect();
             let lost = facts.services.iter().filter(|service| service.unable.is_some());
-            return known(facts.ready, roles, lost.map(|service| service.name.as_str()).collect(), 0);
+            let partly = own_unable(facts).into_iter().flat_map(|unable| &unable.services);
+            let partly = partly.filter(|(_, why)| !why.check.stops_service()).map(|(name, _)| name);
+            let lost = lost.map(|service| &service.name).chain(partly);
+            return known(facts.ready, roles, lost.map(String::as_str).collect(), 0);
         }
         // The last report of a disconnected node is stale.
         let Some(report) = member.report_of_roles() else {

@@ -371,7 +371,7 @@ fn a_node_that_reaches_no_server_reports_two_lines() {
     });
     assert_eq!(verdict, Verdict::Down);
     let expected = [
-        "services web-00, web-01, web-02 and 47 more: no usable server",
+        "services web-00, web-01, web-02 and 47 more: no usable server: server s is down: it refuses connections, for 12s; 1499 more failed",
         "none of 30 machines can be used from here: 10.1.0.11 is down: it refuses connections, for 12s",
     ];
     assert_eq!(reasons, expected);

@@ -267,7 +267,10 @@ fn is_foreign(facts: &Facts, address: IpAddr) -> bool {
 fn explain_missing_standby(facts: &Facts) -> String {
     let others = facts.members.iter().filter(|member| !member.here && !member.witness);
     let text = others.filter_map(|member| {
-        let report = member.current_report().filter(|report| !report.ready)?;
+        let report = member.current_report()?;
+        if report.ready {
+            return Some(format!("{} is out of the election: {}", member.name, report.why_down.as_ref()?));
+        }
         let remedy = if report.drained { "cygnet node ready" } else { "cygnet events" };
         Some(format!("{} is not ready: {}; `{remedy}` there", member.name, report.ready_reason))
     });

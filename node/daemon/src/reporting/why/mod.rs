@@ -11,6 +11,7 @@ use std::sync::Arc;
 use cygnet_base::events::Event;
 use cygnet_config::shortened;
 use cygnet_ha::vip::ranking::RankingView;
+use cygnet_ha::vip::ranking::fitness::CheckResult;
 use serde::{Deserialize, Serialize};
 
 use crate::base::api::ApiResult;
@@ -18,7 +19,7 @@ use crate::base::api::types::{ApiError, ErrorCode};
 use crate::reporting::status::collect::StatusCollector;
 use crate::reporting::status::verdict;
 use crate::shared::tasks::Tasks;
-use crate::types::facts::Facts;
+use crate::types::facts::{Facts, MemberFacts};
 use crate::types::findings::{Condition, subject};
 use crate::types::machines::MachineFacts;
 
@@ -46,12 +47,35 @@ pub fn explain(facts: Facts, events: Vec<(String, Event)>, which: Option<String>
         let error = format!("no virtual address {}", shortened(name));
         return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {names}")));
     }
+    let waits = stories.iter().flat_map(|story| waits(&facts, &story.vip)).collect();
     let ranked = facts
         .vips
         .into_iter()
         .filter(|vip| !vip.ranking.is_empty() && stories.iter().any(|it| it.vip == vip.name));
     let rankings = ranked.map(|vip| (vip.name, vip.ranking)).collect();
-    Ok(Why { node: facts.node, stories, rankings, services, machines, conditions })
+    Ok(Why { node: facts.node, stories, rankings, waits, services, machines, conditions })
+}
+
+/// The checks for which the ready nodes wait before they take an address.
+fn waits(facts: &Facts, vip: &str) -> Vec<Wait> {
+    let wait = |member: &MemberFacts| {
+        let report = member.current_report().filter(|report| report.ready)?;
+        let result = match member.here {
+            true => facts.vips.iter().find(|it| it.name == vip)?.ranking.wait.as_ref(),
+            false => report.waits.get(vip),
+        };
+        Some(Wait { vip: vip.to_owned(), node: member.name.clone(), result: result?.clone() })
+    };
+    facts.members.iter().filter_map(wait).collect()
+}
+
+/// The check for which a standby waits before it takes an address from a working node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wait {
+    pub vip: String,
+    pub node: String,
+    #[serde(flatten)]
+    pub result: CheckResult,
 }
 
 /// The current problems of a service.
@@ -71,6 +95,9 @@ pub struct Why {
     /// How that node compares with the others now, by address.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rankings: BTreeMap<String, RankingView>,
+    /// The checks for which standbys wait.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<Wait>,
     /// The history of primaries of each service with roles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<primaries::ServiceHistory>,

@@ -255,7 +255,7 @@ impl WatchedFile {
         (self.content.load().is_none() && self.kind != HttpFile::Page).then_some(&self.path)
     }
 
-    fn problem(&self) -> Option<String> {
+    pub(in crate::plan) fn problem(&self) -> Option<String> {
         let last = self.last.lock();
         let problem = last.as_ref()?.1.clone()?;
         Some(if self.missed().is_some() {

@@ -405,6 +405,12 @@ impl Plan {
         tls.acme_defect(now).map(str::to_owned)
     }
 
+    /// Whether the newest version of a file that a service's rules read cannot be used.
+    #[must_use]
+    pub fn has_unusable_rule_file(&self, service: &str) -> bool {
+        self.rule_files_of(service).any(|file| file.problem().is_some())
+    }
+
     fn rule_files_of(&self, service: &str) -> impl Iterator<Item = &rule_state::WatchedFile> {
         let first = self.rule_files.partition_point(|(reader, _)| **reader < *service);
         self.rule_files[first..]

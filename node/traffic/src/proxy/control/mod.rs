@@ -132,6 +132,7 @@ pub struct Workers {
     plans: Arc<Plans>,
     bans: ArcSwap<BanList>,
     capacity: Arc<Capacity>,
+    spool: Arc<SpoolSpace>,
     backlog: i32,
     threads: Vec<Thread>,
     /// Emptied by the first stop.
@@ -162,12 +163,13 @@ impl Workers {
                 .within(descriptors_for_clients() - pipes.extra_descriptors),
         });
         let plans = Arc::new(Plans::new(Arc::new(Plan::default())));
+        let spool = Arc::new(SpoolSpace::new(settings.state_dir.clone().unwrap_or_else(std::env::temp_dir)));
         let storage = Storage {
             quic: Arc::new(QuicShared::new(&settings.quic)?),
             body_budget: Arc::new(BodyBudget::new(settings.body_memory)),
             response_budget: Arc::new(ResponseBudget::new(settings.response_memory)),
             state_dir: settings.state_dir.as_deref().map(DirectoryId::at).transpose()?,
-            spool: Arc::new(SpoolSpace::new(settings.state_dir.unwrap_or_else(std::env::temp_dir))),
+            spool: Arc::clone(&spool),
         };
         let (pending, accepts) = (
             pending_per_worker(settings.pending_max, count),
@@ -195,6 +197,7 @@ impl Workers {
             plans,
             bans: ArcSwap::default(),
             capacity,
+            spool,
             backlog: settings.backlog.unwrap_or(BACKLOG),
             threads,
             joins: Mutex::new(joins),
@@ -328,6 +331,12 @@ impl Workers {
     #[must_use]
     pub fn reached_limit(&self) -> Option<usize> {
         self.capacity.reached_limit(self.now())
+    }
+
+    /// Why no large body of a request can be buffered. Blocks on the disk.
+    #[must_use]
+    pub fn spool_shortage(&self) -> Option<String> {
+        self.spool.shortage()
     }
 
     /// The destinations of logs that cannot be written, with the error.

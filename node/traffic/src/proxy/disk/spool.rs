@@ -13,6 +13,8 @@ use crate::proxy::limits::capacity::DescriptorPermit;
 
 /// The free space that is left to the node's state, or a quarter of a smaller disk.
 const RESERVE: u64 = 1 << 30;
+/// With less than this beyond the reserve, or an eighth of a smaller disk, ordinary uploads fail.
+const ROOM_MIN: u64 = 16 << 20;
 /// The longest body of a request without `max_body`, or a quarter of a smaller disk.
 const BODY_DEFAULT_MAX: u64 = 1 << 30;
 
@@ -80,6 +82,25 @@ impl SpoolSpace {
             None => BODY_DEFAULT_MAX.min(size / 4),
         }
     }
+
+    /// Why the disk would take no body even if it had no other one, so that no client can cause this. Blocks on the disk.
+    pub(crate) fn shortage(&self) -> Option<String> {
+        let directory = self.directory.display();
+        let disk = match rustix::fs::statvfs(&*self.directory) {
+            Ok(disk) => disk,
+            Err(error) => return Some(format!("{directory}: {error}")),
+        };
+        let (size, free) = size_and_free(&disk);
+        let needed = reserve(size) + ROOM_MIN.min(size / 8);
+        if disk.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY) {
+            Some(format!("{directory} is read-only"))
+        } else if disk.f_files > 0 && disk.f_favail == 0 {
+            Some(format!("the disk of {directory} has no free inode"))
+        } else {
+            let has_room = free.saturating_add(self.used.load(Ordering::Relaxed)) >= needed;
+            (!has_room).then(|| format!("the disk of {directory} has less than {} MiB free", needed >> 20))
+        }
+    }
 }
 
 impl Drop for Share {
@@ -113,7 +134,7 @@ impl Spool {
     fn check_room(&self, length: u64, used: u64, percent: u64) -> io::Result<()> {
         let (size, free) = size_and_free(&rustix::fs::fstatvfs(&self.open.file)?);
         self.share.space.disk_size.store(size, Ordering::Relaxed);
-        let reserve = RESERVE.min(size / 4);
+        let reserve = reserve(size);
         // Bodies take at most half of the space that would be free without them.
         if free.saturating_sub(length) < reserve.max(used).saturating_mul(100) / percent {
             let [used, free, reserve] = [used, free, reserve].map(|bytes| bytes >> 20);
@@ -123,6 +144,10 @@ impl Spool {
         }
         Ok(())
     }
+}
+
+fn reserve(disk_size: u64) -> u64 {
+    RESERVE.min(disk_size / 4)
 }
 
 fn size_and_free(disk: &rustix::fs::StatVfs) -> (u64, u64) {

@@ -4,7 +4,7 @@
 //!          a client's probe stops         so do those of all known clients,         another node passes that test,
 //!   open -------------------------> ? ---- and of an address beside them ----> failing ---- or real clients fail ----> closed
 //!     ^                                                                                                                 |
-//!     +------------------------- one of these probes passes, or a real client gets a response --------------------------+
+//!     +------------------------- one of these probes passes, or a new client passes the same place ---------------------+
 //! ```
 //!
 //! A probe from the other node's own address can prove the path open, but never closed: a firewall may admit only some
@@ -72,6 +72,10 @@ pub(super) struct Path {
     proven: Option<Time>,
     /// A real client has got a response from this process.
     has_responded: bool,
+    /// The client of the last sampled request.
+    last_request: Option<IpAddr>,
+    /// A client, or a probe with its address, has tried the port since the start or `node ready`.
+    has_tried_client: bool,
     peer: PeerProbes,
     clients_due: Time,
     /// The probes of the other node have begun to stop.
@@ -108,6 +112,8 @@ impl Path {
             last_arrival: None,
             proven: None,
             has_responded: false,
+            last_request: None,
+            has_tried_client: false,
             peer: PeerProbes::default(),
             clients_due: Time::ZERO,
             is_suspect: false,
@@ -158,6 +164,14 @@ impl Path {
         self.target = target;
     }
 
+    /// Discards the proof that the port is open, and has it tested at once.
+    pub(super) fn expire(&mut self) {
+        self.proven = None;
+        self.has_tried_client = false;
+        self.peer = PeerProbes::default();
+        self.clients_due = Time::ZERO;
+    }
+
     pub(super) fn served(&self) -> Option<&ServedClients> {
         Some(&self.served).filter(|served| !served.clients.is_empty())
     }
@@ -193,6 +207,7 @@ impl Path {
 
     /// Records a packet of a real client.
     pub(super) fn observe(&mut self, now: Time, unix_ms: u64, sign: Sign, client: IpAddr) {
+        let is_known = self.served.clients.contains(&client);
         if sign == Sign::Data {
             self.served.clients.retain(|known| *known != client);
             self.served.clients.insert(0, client);
@@ -213,11 +228,10 @@ impl Path {
             self.usage.used = Some(now);
         }
         let is_tunnelled = self.target.access == Access::Tunnel;
-        let is_inbound =
-            |failure: &mut PathFailure| !matches!(failure.stage, Stage::RouteBack | Stage::Output);
         match (sign, self.target.port.udp) {
             (Sign::Request, _) => {
                 self.last_arrival = Some(now);
+                self.last_request = Some(client);
                 self.demand.on_request(now, client, &self.served.clients);
                 self.relay.on_request();
                 if let Some(failure) = &mut self.failure {
@@ -240,11 +254,44 @@ impl Path {
         if is_response {
             self.virtual_mac.on_client(now);
         }
-        if is_response && !is_tunnelled {
-            (self.failure, self.proven) = (None, Some(now));
-        } else if sign == Sign::Admitted {
-            self.failure.take_if(is_inbound);
+        let is_response = is_response && !is_tunnelled;
+        if self
+            .failure
+            .as_ref()
+            .is_some_and(|it| self.refutes(it.stage, (sign, is_response), (client, is_known)))
+        {
+            self.failure = None;
         }
+        if is_response && self.failure.is_none() {
+            self.proven = Some(now);
+            self.has_tried_client = true;
+        }
+    }
+
+    /// Whether a client's packet shows that new clients pass the `stage` at which probes stop. An outgoing packet does not
+    /// show that the way in is open: the kernel repeats a SYN-ACK for a minute.
+    fn refutes(
+        &self,
+        stage: Stage,
+        (sign, is_response): (Sign, bool),
+        (client, is_known): (IpAddr, bool),
+    ) -> bool {
+        if matches!(stage, Stage::RouteBack | Stage::Output) {
+            return is_response;
+        }
+        if self.target.port.udp {
+            // A firewall goes on passing the datagrams of an old flow, so they count only where a probe may be wrong.
+            let is_like_probe = match self.target.selection {
+                Selection::None => true,
+                Selection::ByClient => is_known,
+                Selection::ByInterface | Selection::ByRate => false,
+            };
+            let is_decided = is_like_probe && !self.target.doubted.contains(&stage);
+            return !is_decided && (is_response || sign == Sign::Admitted);
+        }
+        // These requests never pass the input chains.
+        let is_unsampled = self.target.is_forwarded || stage == Stage::Translation;
+        sign == Sign::Admitted || (is_response && is_unsampled && self.last_request == Some(client))
     }
 
     /// Records whether this node has a route to a client that has sent a request. UDP may need no response.
@@ -425,6 +472,7 @@ impl Path {
     fn record_clients(&mut self, now: Time, results: &[(IpAddr, ProbeFate)]) {
         let Some(&(client, first)) = results.first() else { return };
         self.retests.record(results);
+        self.has_tried_client = true;
         let has = |wanted: ProbeFate| results.iter().any(|(_, outcome)| *outcome == wanted);
         if !self.target.serves
             && self.served.clients.iter().all(|known| results.iter().any(|it| it.0 == *known))

@@ -1,11 +1,13 @@
 //! Judges the evidence about a port, for the elections, the other nodes and the status. Pure.
 
 use cygnet_base::time::Time;
+use cygnet_ha::vip::ranking::fitness::{CheckState, Elsewhere, compare};
 use cygnet_netlink::netfilter::probes::Selection;
 
-use super::Path;
+use super::{Path, probes_of};
 use crate::features::probes::target::{Access, Hops, ProbeFate, Target};
-use crate::types::probes::{ClientTest, Dropped, Stage, Stall};
+use crate::shared::view::ClusterView;
+use crate::types::probes::{ClientTest, Dropped, ProbeReport, Stage, Stall};
 
 /// A port that clients do not reach through this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +62,37 @@ impl Path {
         let has_lost_clients = is_half_open || self.demand.clients_fail() || self.demand.stall().is_some();
         (is_worse || has_lost_clients || !self.usage.is_secondary)
             .then(|| Closed { at: self.dropped_at(failure.stage), is_worse })
+    }
+
+    /// The state of the port for the record of a node that stands by; `None` if it has passed, or if no probe can tell.
+    pub(crate) fn state(&self, view: &ClusterView) -> Option<CheckState> {
+        if self.target.serves || matches!(self.target.access, Access::None(_)) {
+            return None;
+        }
+        let port = self.target.port;
+        let mut reports = view.balancers().filter_map(probes_of).filter(|report| report.sends).peekable();
+        // A firewall may admit the other node, but no client.
+        let lacks_client_test = !self.has_tried_client && !self.served.clients.is_empty();
+        let elsewhere = match (&self.failure, self.proof()) {
+            (Some(failure), _) if failure.better.is_some() => Elsewhere::Passes,
+            (Some(failure), _)
+                if failure.is_certain && !self.comparison.is_pending && reports.peek().is_some() =>
+            {
+                Elsewhere::Fails
+            }
+            _ if self.certain_failure().is_some() || self.is_testing() || lacks_client_test => {
+                Elsewhere::Unknown
+            }
+            (_, proof) if matches!(proof, Proof::Dropped(_)) || self.drops_some_clients => {
+                let is_open = |report: &ProbeReport| {
+                    let ports = &report.unverified_ports;
+                    report.verified_ms.is_some() || (!ports.is_empty() && !ports.contains(&port))
+                };
+                Elsewhere::of(reports.map(is_open))
+            }
+            _ => return None,
+        };
+        Some(compare(CheckState::Pending, elsewhere))
     }
 
     /// Whether tests that are under way may still find the port closed.

@@ -7,7 +7,7 @@ mod tests;
 mod title;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use cygnet_base::events::ConditionKind as Kind;
 use serde::{Deserialize, Serialize};
@@ -53,6 +53,23 @@ pub(super) fn group(facts: &Facts, conditions: &[Condition]) -> Vec<Incident> {
     incidents.extend(group_by_kind(facts, rest));
     incidents.sort_by_key(|it| Reverse((it.verdict, it.services_down.len(), it.fails_requests())));
     incidents
+}
+
+/// The conditions that follow from the state of a node or from failing clients, and are no worse than their cause.
+pub(super) fn consequences<'c>(facts: &Facts, conditions: &'c [Condition]) -> Vec<&'c Condition> {
+    let mut rest: Vec<&Condition> = conditions.iter().collect();
+    let mut found = Vec::new();
+    for take_incident in [unready_node, lost_nodes, stopped_logs, outages] {
+        let mut members = rest.clone();
+        let Some(incident) = take_incident(facts, &mut rest) else { continue };
+        let others: HashSet<(&str, &str)> = rest.iter().map(|it| (&*it.kind, &*it.subject)).collect();
+        members.retain(|it| !others.contains(&(&*it.kind, &*it.subject)));
+        let (causes, effects): (Vec<&Condition>, Vec<_>) =
+            members.into_iter().partition(|it| it.kind == incident.kind);
+        let worst = causes.iter().map(|cause| cause.reason.verdict).fold(Verdict::Ok, Verdict::max);
+        found.extend(effects.into_iter().filter(|effect| effect.reason.verdict <= worst));
+    }
+    found
 }
 
 impl Incident {
@@ -189,7 +206,7 @@ fn lost_nodes(facts: &Facts, rest: &mut Vec<&Condition>) -> Option<Incident> {
     let lacks_balancer = facts.members.iter().any(|member| !member.is_present() && !member.witness);
     let effects = take(rest, |condition| {
         (lacks_voters && is_any(condition, &[Kind::NoQuorum, Kind::TicketKeyOld]))
-            || (lacks_balancer && is_any(condition, &[Kind::NoStandby]))
+            || (lacks_balancer && is_any(condition, &[Kind::NoStandby, Kind::ConnectionsUnsynced]))
     });
     Incident::new(facts, &causes, &effects)
 }

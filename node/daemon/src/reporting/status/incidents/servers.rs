@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use cygnet_base::events::ConditionKind as Kind;
 use cygnet_base::names::FirstNames;
+use cygnet_ha::vip::ranking::fitness::Check;
 
 use super::{Incident, SEPARATE_MAX, by_service, is_any, merge_many, shorten, take};
 use crate::reporting::status::services::lost_servers;
 use crate::types::facts::{Facts, ServiceFacts, Trouble};
 use crate::types::findings::{Condition, subject};
 use crate::types::health::CHECK_THE_SERVER;
-use crate::types::obstacle::Obstacle;
 
 /// A service that has lost servers, and the conditions that result from that.
 struct Loss<'f> {
@@ -63,7 +63,7 @@ fn without_server(facts: &Facts) -> BTreeSet<&str> {
     let here = facts.services.iter().filter_map(|service| Some((&service.name, service.unable.as_ref()?)));
     let reported = facts.members.iter().filter_map(|member| member.current_report()?.unable.as_ref());
     let all = here.chain(reported.flat_map(|unable| &unable.services));
-    all.filter(|(_, why)| **why == Obstacle::NoServer).map(|(service, _)| service.as_str()).collect()
+    all.filter(|(_, why)| why.check == Check::Servers).map(|(service, _)| service.as_str()).collect()
 }
 
 /// Groups the losses that share a machine, directly or through others.

@@ -27,7 +27,7 @@ fn fail(service: &mut ServiceFacts, machines: &[u8]) {
     service.troubles = machines.iter().map(|machine| trouble(&format!("s{machine}"), *machine)).collect();
     service.servers_failed = service.troubles.iter().map(|trouble| trouble.server.clone()).collect();
     service.servers_usable = service.servers - machines.len();
-    service.unable = (service.servers_usable == 0).then_some(Obstacle::NoServer);
+    service.unable = (service.servers_usable == 0).then_some(Obstacle::no_server());
 }
 
 fn lose_peer(facts: &mut Facts) {
@@ -151,7 +151,7 @@ fn a_service_whose_servers_are_all_drained_has_the_remedy_for_that() {
     let found = incidents(|facts| {
         let service = &mut facts.services[0];
         (service.servers_usable, service.servers_drained) = (0, 2);
-        service.unable = Some(Obstacle::NoServer);
+        service.unable = Some(Obstacle::no_server());
     });
     assert_eq!(titles(&found), ["service web has no usable server"]);
     assert!(found[0].remedy.contains("`cygnet server ready SERVER`"));
@@ -205,7 +205,7 @@ fn the_remedy_for_a_dead_database_does_not_lead_to_two_primaries() {
             fail(service, &[11]);
             service.primaries = vec![primary.to_owned()];
             if primary == "s11" {
-                (service.servers_usable, service.unable) = (0, Some(Obstacle::NoServer));
+                (service.servers_usable, service.unable) = (0, Some(Obstacle::no_server()));
             }
         })
         .remove(0)

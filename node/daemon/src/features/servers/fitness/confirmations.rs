@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use cygnet_base::time::Time;
+use cygnet_ha::vip::ranking::fitness::{CheckState, Elsewhere, compare};
 
 use crate::features::health::connect_test::{INTERVAL, REQUESTED_MAX};
 
@@ -21,9 +22,7 @@ pub(super) struct Confirmations {
 #[derive(Clone, Copy, Default)]
 struct Loss {
     requested: Option<Time>,
-    is_confirmed: bool,
-    /// It has been confirmed at some time. If the peers lose the service too, that is no sign that this node has recovered.
-    began_here: bool,
+    state: CheckState,
 }
 
 impl Confirmations {
@@ -50,32 +49,23 @@ impl Confirmations {
         Some(due.into_iter().map(|(name, _)| name.clone()).collect())
     }
 
-    /// Records whether a peer has reached each service of a request. Returns those that count from now on.
-    pub(super) fn record(&mut self, results: Vec<(String, bool)>) -> Vec<String> {
+    /// Records the results of the peers for each service of a request. Returns those that count from now on.
+    pub(super) fn record(&mut self, results: Vec<(String, Elsewhere)>) -> Vec<String> {
         self.in_flight -= 1;
         let mut confirmed = Vec::new();
-        for (name, is_reached) in results {
+        for (name, elsewhere) in results {
             let Some(loss) = self.services.get_mut(&name) else { continue };
-            loss.began_here |= is_reached;
-            if !std::mem::replace(&mut loss.is_confirmed, is_reached) && is_reached {
+            let before = loss.state;
+            loss.state = compare(before, elsewhere);
+            if loss.state == CheckState::FailsHere && before != CheckState::FailsHere {
                 confirmed.push(name);
             }
         }
         confirmed
     }
 
-    /// Whether the peers have yet to respond about some loss.
-    pub(super) fn is_pending(&self) -> bool {
-        self.in_flight > 0 || self.services.values().any(|loss| loss.requested.is_none())
-    }
-
-    /// Whether this node still lacks a service that it has lost alone.
-    pub(super) fn may_be_worse_here(&self) -> bool {
-        self.services.values().any(|loss| loss.began_here)
-    }
-
-    pub(super) fn confirmed(&self) -> impl Iterator<Item = &String> {
-        self.services.iter().filter(|(_, loss)| loss.is_confirmed).map(|(name, _)| name)
+    pub(super) fn states(&self) -> impl Iterator<Item = (&String, CheckState)> {
+        self.services.iter().map(|(name, loss)| (name, loss.state))
     }
 }
 
@@ -83,13 +73,21 @@ impl Confirmations {
 mod tests {
     use super::*;
 
+    fn confirmed(confirmations: &Confirmations) -> Vec<&String> {
+        confirmations
+            .states()
+            .filter(|(_, state)| *state == CheckState::FailsHere)
+            .map(|(name, _)| name)
+            .collect()
+    }
+
     #[test]
     fn among_many_dead_sites_a_new_loss_is_tested_at_once_and_counts_alone() {
         let mut lost: Vec<String> = (0..1000).map(|n| format!("site{n}")).collect();
         let mut confirmations = Confirmations::default();
         confirmations.update(&lost);
         while let Some(due) = confirmations.take_due(Time::ZERO) {
-            confirmations.record(due.into_iter().map(|name| (name, false)).collect());
+            confirmations.record(due.into_iter().map(|name| (name, Elsewhere::Fails)).collect());
         }
         let now = Time::ZERO + INTERVAL;
         assert_eq!(confirmations.take_due(now).unwrap().len(), REQUESTED_MAX);
@@ -97,24 +95,11 @@ mod tests {
         lost.push("web".to_owned());
         confirmations.update(&lost);
         assert_eq!(confirmations.take_due(now).unwrap(), ["web"]);
-        assert_eq!(confirmations.confirmed().count(), 0);
-        assert_eq!(confirmations.record(vec![("web".to_owned(), true)]), ["web"]);
-        assert_eq!(Vec::from_iter(confirmations.confirmed()), ["web"]);
+        assert!(confirmed(&confirmations).is_empty());
+        assert_eq!(confirmations.record(vec![("web".to_owned(), Elsewhere::Passes)]), ["web"]);
+        assert_eq!(confirmed(&confirmations), ["web"]);
 
         confirmations.update(&[]);
-        assert_eq!(confirmations.confirmed().count(), 0);
-    }
-
-    #[test]
-    fn a_loss_of_this_node_alone_outlasts_a_stop_of_all_servers() {
-        let mut confirmations = Confirmations::default();
-        confirmations.update(&["web".to_owned()]);
-        for (round, is_reached, may_be_worse) in [(0, false, false), (1, true, true), (2, false, true)] {
-            confirmations.take_due(Time::ZERO + INTERVAL * round).unwrap();
-            confirmations.record(vec![("web".to_owned(), is_reached)]);
-            assert_eq!(confirmations.may_be_worse_here(), may_be_worse, "in round {round}");
-        }
-        confirmations.update(&[]);
-        assert!(!confirmations.may_be_worse_here());
+        assert!(confirmed(&confirmations).is_empty());
     }
 }

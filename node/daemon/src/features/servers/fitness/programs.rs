@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cygnet_ha::vip::ranking::WORSE_FOR;
+use cygnet_ha::vip::ranking::fitness::AddressFitness;
 use tokio::task::JoinSet;
 
 use crate::shared::peer::Peers;
@@ -22,11 +23,11 @@ pub(super) struct Programs {
 }
 
 impl Programs {
-    /// Sends a request for the checks that are new among `lost`, and returns the results so far.
-    pub(super) fn update(&mut self, lost: &BTreeSet<String>, peers: &Arc<Peers>) -> PassedBy {
-        self.passed_by.retain(|name, _| lost.contains(name));
-        let new: Vec<String> = lost
-            .iter()
+    /// Sends a request for the checks that have begun to fail, and returns the results so far.
+    pub(super) fn update(&mut self, fitness: &AddressFitness, peers: &Arc<Peers>) -> PassedBy {
+        self.passed_by.retain(|name, _| fitness.has_lost(name));
+        let new: Vec<String> = fitness
+            .lost()
             .filter(|name| name.starts_with(VIP) && !self.passed_by.contains_key(*name))
             .cloned()
             .collect();

@@ -1,10 +1,9 @@
-//! Assigns lost services to the addresses for which they count. Pure.
+//! Assigns the results of checks to the addresses for which they count. Pure.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 
 use cygnet_config::model::ClusterConfig;
-use cygnet_ha::vip::ranking::LostServices;
+use cygnet_ha::vip::ranking::fitness::{AddressFitness, CheckResult, Fitness, Subject};
 
 use crate::shared::ability::vips_of;
 use crate::shared::sync_groups::SyncGroups;
@@ -36,29 +35,34 @@ impl Scope {
         Self { cluster: Arc::downgrade(cluster), groups }
     }
 
-    pub(super) fn assign(&mut self, cluster: &Arc<ClusterConfig>, all: BTreeSet<String>) -> LostServices {
+    pub(super) fn assign(&mut self, cluster: &Arc<ClusterConfig>, results: &[CheckResult]) -> Fitness {
+        let mut fitness = Fitness::new(results);
+        if results.iter().all(|result| result.subject == Subject::Node) {
+            return fitness;
+        }
         if !self.cluster.ptr_eq(&Arc::downgrade(cluster)) {
             *self = Self::new(cluster);
         }
-        let mut lost = LostServices { all, ..LostServices::default() };
         for vip in &cluster.vips {
             let Some(services) = self.groups.services_of(&vip.name) else { continue };
-            let counts = |name: &&String| match name.strip_prefix(VIP) {
+            let counts = |result: &&CheckResult| match &result.subject {
+                Subject::Node => true,
                 // A spread address can have a fault of its own without a check.
-                Some(faulty) => self.groups.move_together(faulty, &vip.name),
-                None => self.groups.counts_for(name, &vip.name),
+                Subject::Address(faulty) => self.groups.move_together(faulty, &vip.name),
+                Subject::Service(name) => self.groups.counts_for(name, &vip.name),
             };
-            lost.by_vip.insert(vip.name.clone(), lost.all.iter().filter(counts).cloned().collect());
-            if services.iter().all(|name| lost.all.contains(name)) {
-                lost.unserved_vips.insert(vip.name.clone());
-            }
+            let mut of_vip = AddressFitness::of(results.iter().filter(counts));
+            of_vip.is_unserved = services.iter().all(|name| fitness.all.has_lost(name));
+            fitness.by_vip.insert(vip.name.clone(), of_vip);
         }
-        lost
+        fitness
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use cygnet_ha::vip::ranking::fitness::{Check, CheckState};
+
     use super::*;
 
     #[test]
@@ -78,12 +82,22 @@ mod tests {
             service("imap", 3),
         ];
         let cluster = Arc::new(cygnet_config::parse_cluster(&text.concat(), "").unwrap());
-        let assign = |name: &str| Scope::default().assign(&cluster, [name.to_owned()].into());
-        let counts = |name| ["www", "inside", "mail", "gateway"].map(|vip| assign(name).of(vip).len());
+        let assign = |entry: &str| {
+            let lost = CheckResult {
+                subject: Subject::listed_as(entry),
+                check: Check::Servers,
+                state: CheckState::Fails,
+            };
+            Scope::default().assign(&cluster, &[lost])
+        };
+        let counts = |name| ["www", "inside", "mail", "gateway"].map(|vip| assign(name).of(vip).lost().len());
         assert_eq!(counts("shop"), [1, 1, 0, 1]);
         assert_eq!(counts("imap"), [0, 0, 1, 1]);
         assert_eq!(counts("vip inside"), [1, 1, 0, 1]);
         assert_eq!(counts("of a newer version"), [1; 4]);
-        assert_eq!(Vec::from_iter(assign("imap").unserved_vips), ["mail"]);
+        assert_eq!(
+            ["www", "mail", "gateway"].map(|vip| assign("imap").of(vip).is_unserved),
+            [false, true, false]
+        );
     }
 }
