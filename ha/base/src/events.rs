@@ -24,11 +24,14 @@ pub const EVENTS_KEPT: usize = 2048;
 /// The kind of events about refused clients. Any client can cause them, so they stay on their node and run no hooks.
 pub const CLIENT_REFUSED: &str = "client-refused";
 
+/// The kind of the warning that a node was refused at a join or a connection. No condition reports that.
+pub const NODE_REFUSED: &str = "node-refused";
+
 /// The kind that a warning or an alert gets when it has been repeated too often. It stays on its node and runs no hooks.
 pub const REPEATED: &str = "repeated";
 
 /// The kinds that are damped. The other ones report a change of state, or are limited where they arise.
-const DAMPED_KINDS: [&str; 2] = ["", "other-answers"];
+const DAMPED_KINDS: [&str; 3] = ["", "other-answers", NODE_REFUSED];
 
 /// The severity of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

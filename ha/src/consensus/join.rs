@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use cygnet_base::authority::{Authority, CERTIFICATE_DAYS, Who, fingerprint, key_hash, verify_peer};
 use cygnet_base::clock::unix_ms;
-use cygnet_base::events::Severity;
+use cygnet_base::events::{NODE_REFUSED, Severity};
 use cygnet_base::release::{self, RELEASE};
 use openssl::pkey::PKey;
 use openssl::x509::X509;
@@ -309,7 +309,7 @@ pub(super) async fn admit(shared: &Arc<Shared>, from: SocketAddr, ask: &JoinRequ
         }
         Err(reason) => {
             let what = format!("the request of {:?} from {from} to join was refused", ask.name);
-            events.record(Severity::Warning, SUBJECT, what, reason.as_str());
+            events.record_kind(Severity::Warning, SUBJECT, NODE_REFUSED, what, reason.as_str());
             JoinResponse { refused: Some(reason), ..JoinResponse::default() }
         }
     }

@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use cygnet_base::authority::Who;
-use cygnet_base::events::Severity;
+use cygnet_base::events::{NODE_REFUSED, Severity};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -159,7 +159,7 @@ fn report_refusal(shared: &Shared, hello: &Hello, from: SocketAddr, refusal: &Fr
     let mut reported = shared.refusals.lock();
     let known = (from.ip(), why.to_owned());
     if !reported.contains(&known) {
-        record(shared, Severity::Warning, what, why);
+        shared.settings.events.record_kind(Severity::Warning, SUBJECT, NODE_REFUSED, what, why);
         reported.insert(0, known);
         reported.truncate(MEMBERS_MAX);
     }

@@ -32,7 +32,8 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// - `"flapping"`: a virtual address keeps moving between the nodes.
     /// - `"command"`: an operator has run a `cygnet` command that changes something.
     /// - `"alert"`: any event with the severity alert.
-    /// - `"warning"`: any event with the severity warning or alert.
+    /// - `"warning"`: any alert, and any warning that has a kind, except `"down"` and `"server-down"`.
+    /// - `"verbose"`: any event with the severity warning or alert.
     /// - The name of a condition, which is a lasting problem that `cygnet status` reports. The hook runs once when the problem begins,
     ///   and once when it ends. docs/reference/conditions.md explains each condition: `"no-server"`, `"service-down"`, `"deposed-primary"`,
     ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`,

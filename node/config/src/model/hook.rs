@@ -73,8 +73,10 @@ pub enum Trigger {
     Flapping,
     /// An operator has changed something.
     Command,
-    /// Warnings and alerts.
+    /// Alerts, and the warnings that no condition repeats.
     Warning,
+    /// All warnings and alerts.
+    Verbose,
     /// Alerts alone.
     Alert,
     /// A condition of this kind begins or ends.
@@ -93,6 +95,7 @@ impl Trigger {
         ("flapping", Self::Flapping),
         ("command", Self::Command),
         ("warning", Self::Warning),
+        ("verbose", Self::Verbose),
         ("alert", Self::Alert),
     ];
 
@@ -172,8 +175,11 @@ impl Hook {
         let condition = ConditionKind::of_event(&event.kind);
         // The end of a condition goes to the hooks that got its beginning.
         let severity = condition.and_then(ConditionKind::severity).unwrap_or(event.severity);
+        // A condition says the same once, and has an all-clear.
+        let is_detail = ["", Trigger::ServerDown.name(), Trigger::Down.name()].contains(&event.kind.as_str());
         let is_for = |occasion: &Trigger| match occasion {
-            Trigger::Warning => severity != Severity::Info,
+            Trigger::Warning if is_detail => severity == Severity::Alert,
+            Trigger::Warning | Trigger::Verbose => severity != Severity::Info,
             Trigger::Alert => severity == Severity::Alert,
             Trigger::Condition(kind) => condition == Some(*kind),
             kind => event.kind == kind.name(),

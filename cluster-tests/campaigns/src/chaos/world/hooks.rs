@@ -52,7 +52,8 @@ pub(in crate::chaos) fn tables() -> String {
         "events = [\"active\", \"standby\", \"down\"]\nabout = [\"vip {}\"]\nlocal = true",
         PUBLIC.name
     );
-    table(CLOUD, &cloud) + &table(CHAT, "events = [\"alert\"]") + &table(LOCAL, &local)
+    // The promises follow each service, so its alert must not be joined with those of others.
+    table(CLOUD, &cloud) + &table(CHAT, "events = [\"alert\", \"no-server\"]") + &table(LOCAL, &local)
 }
 
 /// Assigns the address to its first holder, as an administrator does when setting up the cloud.

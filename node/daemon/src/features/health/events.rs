@@ -38,7 +38,11 @@ pub(super) fn flipped(
         let (severity, kind, what) = local::event(to.serves(), target);
         return events.record_kind(severity, service, kind, what, why);
     };
+    // It may be stopped on purpose.
+    let is_drained = core.decision(service, server).health == Health::Drained;
     let (severity, kind, what) = match to {
+        State::Down | State::Starting if is_drained => (Severity::Info, "", "is drained, and down from here"),
+        _ if is_drained && from.has_failed() => (Severity::Info, "", "is drained, and up again"),
         State::Down => (Severity::Warning, "server-down", "is down from here"),
         State::Starting => (Severity::Warning, "server-down", "is starting, and cannot serve"),
         _ if from.has_failed() => (Severity::Info, "server-up", "is up again"),

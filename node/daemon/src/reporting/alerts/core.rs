@@ -170,7 +170,9 @@ fn absence(peer: &Peer, conditions: &[Condition], is_inhibited: bool) -> Option<
             Description { kind, subject, what: format!("{} sends no reports", peer.name), remedy }
         }
     };
-    Some(Sighting { description, grace, is_inhibited })
+    // A drained node may be stopped on purpose.
+    let is_drained = peer.last_report.as_ref().is_some_and(|report| report.drained);
+    Some(Sighting { description, grace, is_inhibited: is_inhibited || is_drained })
 }
 
 fn describe(Condition { kind, subject, reason }: &Condition) -> Description {

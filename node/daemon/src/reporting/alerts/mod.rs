@@ -7,17 +7,20 @@
 pub mod core;
 mod counter;
 mod crowds;
+mod incidents;
 mod marks;
 mod tracker;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use cygnet_config::model::Trigger;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
 use self::core::{Core, Inputs, Stored};
+use self::incidents::Incidents;
 
 use crate::base::task;
 use crate::reporting::status::agreement::Worst;
@@ -45,6 +48,7 @@ pub(crate) struct Alerts {
     node: Arc<NodeContext>,
     /// `None` until this process is in charge.
     core: Mutex<Option<Core>>,
+    incidents: Mutex<Incidents>,
     /// The content of the file. Held while that is written, so that an older state cannot replace a newer one.
     saved: Mutex<Stored>,
     report: watch::Sender<Option<ConditionsReport>>,
@@ -66,7 +70,7 @@ impl Lifecycle for Alerts {
 impl Alerts {
     /// `report` gets this feature's part of the node's report.
     pub(crate) fn new(node: Arc<NodeContext>, report: watch::Sender<Option<ConditionsReport>>) -> Self {
-        Self { node, core: Mutex::default(), saved: Mutex::default(), report }
+        Self { node, core: Mutex::default(), incidents: Mutex::default(), saved: Mutex::default(), report }
     }
 
     /// Announces conditions. `health` notifies of changes of servers. Runs until it is dropped.
@@ -113,6 +117,13 @@ impl Alerts {
         };
         let marks = || self.core.lock().as_ref().map(Core::marks).unwrap_or_default();
         let conditions = crowds::sum_up(conditions, &facts.services, has_own_hook, marks);
+        let is_wanted = |it: &Condition| {
+            let mut triggers = running.cluster.hooks.iter().flat_map(|hook| &hook.events);
+            has_own_hook(&it.subject)
+                || triggers.any(|on| matches!(on, Trigger::Condition(kind) if kind.word() == it.kind))
+        };
+        let conditions =
+            self.incidents.lock().reduce(node.now(), conditions, &facts.services, is_wanted, &marks());
         let inputs = Inputs {
             name: &node.config.name,
             view: &view,
