@@ -8,7 +8,7 @@ use super::conditions::Conditions;
 use super::locations::{self, Kind, Route};
 use super::pages;
 use super::patterns::PathTest;
-use super::phases::{absolute, sends_files};
+use super::phases::{absolute, own_types, sends_files};
 use super::variables::Constants;
 use crate::context::Context;
 use crate::draft::Value;
@@ -33,7 +33,9 @@ pub(super) fn of<'a>(
         let Some((prefix, directory, root)) = directory(&route, constants) else { continue };
         context.notes.translated(internal.directive);
         context.notes.translated(root.directive);
-        for header in own.any_of(&["add_header", "expires", "types", "default_type"]) {
+        let types = own_types(&route.scope, &context.notes);
+        for header in own.any_of(&["add_header", "expires", "types", "default_type"]).into_iter().chain(types)
+        {
             context
                 .notes
                 .lost(header.directive, "a download has the headers of the response that has named it");

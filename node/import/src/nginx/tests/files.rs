@@ -172,4 +172,6 @@ fn listings_downloads_and_groups_are_translated() {
     );
     let guarded = format!("{proxy} location /p/ {{ internal; deny 10.0.0.1; alias /data/; }}");
     assert!(losses(&import(&["/data/a"], &guarded).0)[0].starts_with("internal"));
+    let typed = format!("{proxy} types {{ text/plain html; }} location /p/ {{ internal; alias /data/; }}");
+    assert!(losses(&import(&["/data/a"], &typed).0)[0].starts_with("types"));
 }

@@ -11,7 +11,7 @@ mod script;
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-pub(super) use files::{absolute, sends_files};
+pub(super) use files::{absolute, own_types, sends_files};
 
 use super::auth::Auth;
 use super::conditions::{Conditions, Test};

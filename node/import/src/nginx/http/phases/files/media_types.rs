@@ -23,10 +23,8 @@ pub(super) fn of(
     holdings: &Holdings<'_, '_>,
     notes: &mut Notes,
 ) -> BTreeMap<String, String> {
-    let (stock, own): (Vec<_>, Vec<_>) = scope
-        .all(&["types"])
-        .into_iter()
-        .partition(|block| notes.position(block.directive).file.ends_with("mime.types"));
+    let (stock, own): (Vec<_>, Vec<_>) =
+        scope.all(&["types"]).into_iter().partition(|block| is_stock(block, notes));
     let given = scope.get("default_type");
     let default = given.map_or(DEFAULT, |it| it.arg(0));
     for statement in stock.iter().chain(&own).copied().chain(given) {
@@ -61,6 +59,18 @@ pub(super) fn of(
         (is_extension || extension == "*") && media_type.contains('/')
     });
     types
+}
+
+/// The first of the operator's own `types` that gives an extension another type than Cygnet would.
+pub(in crate::nginx::http) fn own_types<'a>(scope: &Scope<'a>, notes: &Notes) -> Option<&'a Statement> {
+    let differs = |block: &&Statement| {
+        entries(&[*block]).iter().any(|(extension, media_type)| media_type != cygnets(extension))
+    };
+    scope.all(&["types"]).into_iter().filter(|block| !is_stock(block, notes)).find(differs)
+}
+
+fn is_stock(block: &Statement, notes: &Notes) -> bool {
+    notes.position(block.directive).file.ends_with("mime.types")
 }
 
 fn cygnets(extension: &str) -> &'static str {

@@ -10,6 +10,8 @@ mod names;
 mod programs;
 mod scripts;
 
+pub(in crate::nginx::http) use media_types::own_types;
+
 use std::path::Path;
 
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
