@@ -52,7 +52,7 @@ pub struct Wanted {
     /// The name in the request itself; `None` if it is hidden.
     pub path: Option<PathBuf>,
     /// The decoded path, even if it is hidden. Empty unless the rule runs scripts.
-    requested: Vec<u8>,
+    pub(super) requested: Vec<u8>,
     /// The first one that exists is served, or runs.
     pub candidates: Vec<Candidate>,
     /// Whether the client accepts each of [`PRECOMPRESSED`].

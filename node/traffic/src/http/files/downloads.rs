@@ -78,6 +78,7 @@ impl Downloads {
         let path: PathBuf = below.components().collect();
         debug_assert!(path.components().all(|part| matches!(part, Component::Normal(_))));
         let wanted = Wanted {
+            requested: Vec::new(),
             directory: Arc::clone(&self.settings),
             candidates: vec![Candidate { path: path.clone(), role: Role::File, usage: Usage::Send }],
             path: Some(path),

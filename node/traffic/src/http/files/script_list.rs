@@ -26,6 +26,12 @@ pub struct Script {
 }
 
 impl Script {
+    /// Whether the request's path is not that of the script.
+    #[must_use]
+    pub fn has_other_path(&self) -> bool {
+        self.is_fallback || !self.path_info.encoded.is_empty()
+    }
+
     pub fn names(&self) -> impl Iterator<Item = &PathBuf> {
         self.other_names.iter().chain([&self.path])
     }

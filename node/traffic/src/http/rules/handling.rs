@@ -31,6 +31,8 @@ pub(super) struct Handling<T> {
     pub(super) passwords: Option<SharedContent>,
     /// That of the rule or its service, and then that of the target.
     pub(super) authenticators: Box<[Authenticator<T>]>,
+    /// Whether the rule turns a login of its service off.
+    pub(super) waives_login: bool,
     max_body: Option<u64>,
     /// The limit of the rule or its target, which no policy raises.
     route_max_body: Option<u64>,
@@ -129,6 +131,8 @@ impl<T: Target> Handling<T> {
                     service: targets(&auth.service),
                 })
                 .collect(),
+            waives_login: (http.basic_auth.is_some() && passwords.is_none())
+                || (http.auth.is_some() && own_auth.is_none()),
             // A slow client would occupy one of few workers, and PHP runs a script even if its body is cut off.
             buffers: rule
                 .buffer

@@ -355,6 +355,10 @@ impl<T: Target> Rules<T> {
             Variables { rule: position, rest, captures: &captures, ..Variables::new(request, routed) };
         let script = handling.script(&variables, &mut out.text);
         variables.script = script.as_deref();
+        if let Some(position) = position.filter(|_| handling.waives_login) {
+            let is_exempt = |it: &Subject<'_>| matches!(self.rules[position].0.find(it), Ok(Some(_)));
+            variables.keeps_login = self.reach(&variables).runs_closed_script(buffer, is_exempt);
+        }
         let mut passed = selected.map(drop);
         // A refusal gets the response headers of its policies too.
         if let Some(policies) = &self.policies {
@@ -436,6 +440,7 @@ impl<T: Target> Rules<T> {
             restrictions.authenticate(variables.restrictions, &self.rules, request, now)?;
         }
         guards::authenticate(handling.passwords.as_ref(), request)?;
+        guards::authenticate(self.default.passwords.as_ref().filter(|_| variables.keeps_login), request)?;
         guards::authenticate(other.and_then(|other| other.default.passwords.as_ref()), request)?;
         let has_no_servers = target.settings().servers.is_empty() && target.settings().emergency.is_none();
         let is_other_protocol =
@@ -480,7 +485,10 @@ impl<T: Target> Rules<T> {
             self.policies.iter().flat_map(|policies| policies.authenticators(variables.policies));
         let of_rules =
             self.restrictions.iter().flat_map(|it| it.authenticators(variables.restrictions, &self.rules));
-        for authenticator in handling.authenticators.iter().chain(of_rules).chain(of_policies) {
+        let of_service = self.default.authenticators.iter().filter(|_| variables.keeps_login);
+        for authenticator in
+            handling.authenticators.iter().chain(of_service).chain(of_rules).chain(of_policies)
+        {
             let service =
                 authenticator.service.as_ref().and_then(|service| Some((service, service.rules()?)));
             return match (authenticator.response(request.history), service) {

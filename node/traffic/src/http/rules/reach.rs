@@ -94,6 +94,22 @@ impl<T: Target> Reach<'_, T> {
         Ok(())
     }
 
+    /// Whether the request runs a script that an exception opens neither by its own path nor as a route.
+    pub(super) fn runs_closed_script(
+        &self,
+        buffer: &mut Vec<u8>,
+        is_exempt: impl Fn(&Subject<'_>) -> bool,
+    ) -> bool {
+        let Some(script) = self.variables.script.filter(|script| script.has_other_path()) else {
+            return false;
+        };
+        let (_, prefix) = self.handling.root_and_prefix(self.variables).unwrap_or((Path::new(""), b""));
+        Reading::Literal.read(prefix, buffer);
+        join(buffer, &script.path);
+        !is_exempt(&Subject { path: buffer, ..self.subject() })
+            && !self.opens_route(script, buffer, is_exempt)
+    }
+
     /// Whether an exception opens the request's path as a route of `script`, which has another path.
     ///
     /// An exception for files does not. The script gets missing files, and can take any page from the query.

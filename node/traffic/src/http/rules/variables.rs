@@ -34,6 +34,8 @@ pub(super) struct Variables<'a> {
     pub(super) restrictions: RuleSet,
     /// The script that the request runs, once that is known.
     pub(super) script: Option<&'a Script>,
+    /// Whether it needs the service's login for that script, although its rule turns the login off.
+    pub(super) keeps_login: bool,
 }
 
 impl<'a> Variables<'a> {
@@ -48,6 +50,7 @@ impl<'a> Variables<'a> {
             policies: PolicySet::default(),
             restrictions: RuleSet::default(),
             script: None,
+            keeps_login: false,
         }
     }
 

@@ -110,7 +110,7 @@ impl<T: Target> Search<'_, T> {
         for file in script.names() {
             self.add_paths(found, file, choice, buffer)?;
         }
-        if script.is_fallback || !script.path_info.encoded().is_empty() {
+        if script.has_other_path() {
             self.add_closed_routes(found, script, buffer)?;
         }
         let Some(route) = self.reach.hidden_route(script) else { return Ok(()) };

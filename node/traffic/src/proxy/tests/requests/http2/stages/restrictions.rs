@@ -238,6 +238,13 @@ fn an_exception_for_files_opens_no_script() {
             ),
             401,
         ),
+        (
+            format!(
+                "http.basic_auth = '@/users'\n\
+                 rule = [{{ path_regex = '^/(open|plan|hook)|[.]css$', {application}, basic_auth = false }}]"
+            ),
+            401,
+        ),
         (format!("rule = [{{ {unless}, respond = 403 }}, {{ {application} }}]"), 403),
     ] {
         let pair = site_in(&top, &keys);
