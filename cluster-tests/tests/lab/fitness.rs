@@ -346,3 +346,23 @@ fn connections_of_a_move_survive_spread_although_their_node_is_on_no_walk() -> R
         Ok(())
     })
 }
+
+#[test]
+fn a_holder_that_cannot_begin_its_connects_hands_over_although_no_check_can_fail() -> Result<()> {
+    enter::lab(|| {
+        let more = "[service.check]\ntype = 'http'\n".to_owned();
+        let nodes = BALANCERS.map(|name| NodeSettings::new(name, &BALANCERS));
+        let settings = ClusterSettings { more, ..ClusterSettings::default() };
+        let all = CygnetPair::start_on(Pair::build()?, &nodes, &settings)?;
+        let rule = |verb| {
+            let words = ["rule", verb, "ipproto", "tcp", "dport", "8080", "prohibit"];
+            in_node("lb1", "ip").args(words).status()
+        };
+        all.holder_is("lb1")?;
+        ensure!(rule("add")?.success());
+        all.holder_is("lb2")?;
+        ensure!(rule("del")?.success());
+        all.holder_is("lb1")?;
+        Ok(())
+    })
+}

@@ -48,7 +48,7 @@ pub use tcp::connection::ConnectionInfo;
 pub use tcp::sweep::Sweep;
 pub use udp::UdpSession;
 pub use udp::passed::{FlowState, PassedFlow};
-pub(crate) use upstream::failure::is_local;
+pub use upstream::failure::is_local;
 pub use worker_local::reconnect::RECONNECT_TIME;
 pub use worker_shared::quic::QuicSettings;
 

@@ -17,6 +17,7 @@ use cygnet_netlink::sockets::stream::Origin;
 use cygnet_traffic::health::CheckOutcome;
 use cygnet_traffic::health::probe::syn_probe;
 use cygnet_traffic::plan::ServicePlan;
+use cygnet_traffic::proxy::is_local;
 use futures_util::future::join_all;
 use rustix::io::Errno;
 use tokio::task::JoinSet;
@@ -178,6 +179,11 @@ pub(crate) async fn test_port(address: SocketAddr, source: IpAddr) -> TestResult
         Ok(Err(error)) => outcome_of(&error),
         Err(_) => TestResult::Failed("it does not answer".to_owned()),
     }
+}
+
+/// The error that keeps this node from beginning a connect, as when it has no port, or a routing rule prohibits it.
+pub(crate) async fn local_error(address: SocketAddr, source: IpAddr) -> Option<io::Error> {
+    timeout(TIMEOUT, syn_probe(address, Origin::Address(source))).await.ok()?.err().filter(is_local)
 }
 
 async fn test_ports(address: SocketAddr, further: &[u16], source: IpAddr) -> TestResult {

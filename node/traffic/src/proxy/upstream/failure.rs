@@ -107,7 +107,8 @@ pub(super) fn is_refusal(error: &io::Error) -> bool {
 }
 
 /// Whether the cause of the error is on this node and not on the server.
-pub(crate) fn is_local(error: &io::Error) -> bool {
+#[must_use]
+pub fn is_local(error: &io::Error) -> bool {
     is_exhaustion(error)
         || matches!(
             error.kind(),

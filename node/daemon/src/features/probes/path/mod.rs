@@ -334,7 +334,7 @@ impl Path {
             (self.is_outdated, self.recheck_due) = (false, now + RECHECK_GAP);
             self.peer.due = now;
             self.retests.on_host_changed();
-            if self.target.may_count_probes {
+            if self.target.may_count_probes || self.drops_some_clients {
                 self.clients_due = now;
             }
         }

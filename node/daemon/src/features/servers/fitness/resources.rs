@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::base::task;
-use crate::features::health::connect_test::{INTERVAL, REQUESTED_MAX, TestResult, test_port};
+use crate::features::health::connect_test::{INTERVAL, REQUESTED_MAX, local_error};
 use crate::features::servers::Servers;
 use crate::shared::context::Traffic;
 use crate::types::facts::REFUSALS_SHOWN_FOR;
@@ -118,7 +118,10 @@ async fn test(servers: Arc<Servers>, before: Found, disk: Arc<tokio::sync::Mutex
         add(&udp, Obstacle::new(Check::Ports, "no UDP port is free"));
     }
     for (service, why) in join_all(suspects.into_iter().map(port_shortage)).await.into_iter().flatten() {
-        add(&[service], Obstacle::new(Check::Ports, format!("no source port or socket is free: {why}")));
+        add(
+            &[service],
+            Obstacle::new(Check::Ports, format!("it cannot begin a connection to the servers: {why}")),
+        );
     }
     found
 }
@@ -148,12 +151,8 @@ async fn port_shortage(service: Arc<ServicePlan>) -> Option<(Arc<ServicePlan>, S
         .take(SERVERS_MAX)
     {
         let source = server.source.as_ref().ok().and_then(|source| source.address());
-        tests.extend(server.address.inet().zip(source).map(|(address, source)| test_port(address, source)));
+        tests.extend(server.address.inet().zip(source).map(|(address, source)| local_error(address, source)));
     }
-    let mut last = None;
-    for result in join_all(tests).await {
-        let TestResult::Skipped(error) = result else { return None };
-        last = Some(error);
-    }
-    Some((service, last?))
+    let errors: Option<Vec<_>> = join_all(tests).await.into_iter().collect();
+    Some((service, errors?.pop()?.to_string()))
 }
