@@ -147,7 +147,7 @@ fn told(all: &CygnetPair, node: &str) -> Result<()> {
 
 fn all_told(all: &CygnetPair, node: &str, count: u32) -> Result<()> {
     until(LIMIT, &format!("the connections of {node} to be known"), || {
-        let status = all.node(node)?.json(&["status", "-o", "wide"])?;
+        let status = all.node(node)?.json(&["status"])?;
         let connections = &status["forward"]["connections"];
         let all_known = connections["nodes"][0]["knows_all"] == true;
         Ok((connections["own"].as_u64() >= Some(u64::from(count)) && all_known).then_some(()))

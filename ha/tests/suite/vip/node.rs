@@ -8,6 +8,7 @@ use std::time::Duration;
 use cygnet_base::events::{EventLog, Severity};
 use cygnet_base::vip::{Mode, Protocol, VipSettings};
 use cygnet_ha::vip::driver::{Connections, DriverSettings, VipHandle};
+use cygnet_ha::vip::ranking::fitness::Fitness;
 use cygnet_netlink::guard::Guard;
 
 use super::lab::{VIP, VIP_LINK_LOCAL, VIP_SIX, VIP_TWO};
@@ -78,6 +79,7 @@ pub(crate) fn live() {
     };
     let handle = VipHandle::start(driver).expect("starts");
     handle.configure(parse(&settings));
+    handle.set_fitness(Fitness::default());
     handle.set_ready(true, "");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(run(&handle, &events));

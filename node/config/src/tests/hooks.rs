@@ -122,7 +122,8 @@ fn a_hook_matches_its_listed_events_but_never_its_own() {
         wanted("events = [\"active\", \"server-down\"]\nabout = [\"vip www\", \"service web\"]"),
         [1, 0, 1, 0, 0]
     );
-    assert_eq!(wanted("events = [\"warning\"]"), [0, 0, 1, 1, 0]);
+    assert_eq!(wanted("events = [\"warning\"]"), [0, 0, 0, 1, 0]);
+    assert_eq!(wanted("events = [\"verbose\"]"), [0, 0, 1, 1, 0]);
     assert_eq!(wanted("events = [\"alert\"]"), [0, 0, 0, 1, 0]);
 }
 

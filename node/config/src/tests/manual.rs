@@ -186,6 +186,10 @@ pub(super) fn cluster_contexts(table: &str) -> Vec<String> {
             format!("{hook}url = 'https://example.org/'\n@"),
             format!("{hook}@"),
             format!("{service}{SERVER}{hook}url = 'https://example.org/'\n@"),
+            format!(
+                "{vip}[[site]]\nnames = ['mail.example.org']\nservers = ['10.1.0.10:80']\n\
+                 [[hook]]\nname = 'mail'\ncommand = ['/bin/true']\n@"
+            ),
         ],
         _ => Vec::new(),
     }

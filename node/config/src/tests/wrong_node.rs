@@ -11,7 +11,7 @@ const WRONG: &[(&str, &str, &str)] = &[
         "name = \"lb1\"",
         "name = \"lb1\"\ncolour = 1",
         "n:2:1: colour: unknown key; known here: name, state_dir, api, workers, source, interface, priority, \
-         weight, countries, roles, remote, metrics, storage, vip, cluster",
+         weight, countries, export_certificates, roles, remote, metrics, storage, vip, cluster",
     ),
     (
         "name = \"lb1\"",

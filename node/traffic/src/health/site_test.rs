@@ -383,11 +383,11 @@ fn of_status(status: u16) -> SiteTestResult {
     }
 }
 
-/// The test has no credentials, so it ends at the login service.
 fn of_server_status(status: u16) -> SiteTestResult {
     if status < 500 { of_status(status) } else { SiteTestResult::Failed(format!("status {status}")) }
 }
 
+/// The test has no credentials, so it ends at the login service.
 fn of_login_status(status: u16) -> SiteTestResult {
     let what = format!("status {status} from the login service");
     if status < 500 { SiteTestResult::Passed(what) } else { SiteTestResult::Failed(what) }

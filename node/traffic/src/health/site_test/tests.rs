@@ -94,7 +94,7 @@ async fn the_best_server_decides() {
     for (statuses, expected) in [
         ([500, 401], Passed("status 401".into())),
         ([500, 404], Doubtful("status 404".into())),
-        ([502, 502], Doubtful("status 502".into())),
+        ([502, 502], SiteTestResult::Failed("status 502".into())),
     ] {
         let (first, second) = (server(statuses[0]).await.0, server(statuses[1]).await.0);
         assert_eq!(test(&format!("servers = ['{first}', '{second}']")).await, expected);
