@@ -96,7 +96,10 @@ fn a_preferred_node_waits_for_its_path_test_after_a_start_and_after_a_drain() ->
         let close = || firewall("lb1", "input", &format!("tcp dport 80 ip saddr {MANY_CLIENTS} drop"));
         all.node_mut("lb1")?.stop()?;
         all.holder_is("lb2")?;
-        serve_one_client()?;
+        // lb1 will test with a client that lb2 knows, and a node reads its samples of clients at least every 3 s.
+        wait::holds_for(Duration::from_secs(4), "clients to be served", || {
+            serve_one_client().map(|()| true)
+        })?;
         close()?;
         all.restart("lb1")?;
         stays_away(&all)?;

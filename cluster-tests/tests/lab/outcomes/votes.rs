@@ -119,10 +119,10 @@ fn one_failing_client_raises_nothing_and_a_monitor_hides_no_outage() -> Result<(
 #[test]
 fn a_home_page_that_has_never_worked_raises_no_alarm() -> Result<()> {
     enter::lab(|| {
-        Server::start()?.status.store(500, Ordering::Relaxed);
+        Server::start()?.status.store(404, Ordering::Relaxed);
         let solo = Solo::start(SITE)?;
         let traffic = || get(1..=3, "/health").and_then(|()| get(4..=4, "/"));
-        wait_for(&solo, "GET / has never passed: status 500", traffic)?;
+        wait_for(&solo, "GET / has never passed: status 404", traffic)?;
         wait::holds_for(CALM_FOR, "the verdict to be OK", || {
             traffic()?;
             Ok(run(&solo, &["status"])?.starts_with("OK"))
