@@ -667,7 +667,7 @@ impl ServicePlan {
         self.settings.max_fails
     }
 
-    /// Whether failed connects and statuses count for [`Self::max_fails`]. A drained server was probably stopped on purpose.
+    /// Whether statuses, and each broken request, count for [`Self::max_fails`]. A drained server may be worked on.
     #[must_use]
     pub fn counts_all_failures(&self, server: &ServerPlan) -> bool {
         self.settings.counted_failures == CountedFailures::All || server.admin == Admin::Drain

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::time::Time;
+use cygnet_config::model::CountedFailures;
 use rustix::io::Errno;
 
 use crate::availability::{self, Change, Evidence};
@@ -67,7 +68,8 @@ impl ConnectFailure {
             Self::Busy => {}
             Self::Local(error) => events::connect_not_started(service, server, worker, now, error),
             Self::Server(error) => {
-                if service.counts_all_failures(server) {
+                // The retries of one client would eject a server that only restarts.
+                if service.settings.counted_failures == CountedFailures::All {
                     server.state.count_failure(self.cause(), service.max_fails(server), now);
                 }
                 let evidence = Evidence::Failed(availability::ServerFailure::of(error));

@@ -141,6 +141,22 @@ fn a_page_that_breaks_its_connections_moves_no_other_session() {
 }
 
 #[test]
+fn refused_connects_do_not_eject_a_drained_server_for_its_other_clients() {
+    let (mut stand, origins) = running::<2>(with_cookie);
+    let (own, cookie) = visit(&stand, &origins, "a=1");
+    stand.service().max_fails = 1;
+    stand.service().counted_failures = cygnet_config::model::CountedFailures::Broken;
+    stand.server(own).address = nobody().into();
+    stand.drained.push(["s0", "s1"][own]);
+    stand.apply();
+    assert_ne!(visit(&stand, &origins, &cookie.unwrap()).0, own);
+    let plan = stand.workers.plan();
+    let service = &plan.services[0];
+    assert!(service.servers[own].state.outage(&service.settings).is_some());
+    assert_eq!(service.servers[own].state.passive.streak(1), crate::plan::Streak::Clean);
+}
+
+#[test]
 fn a_cookie_counts_before_the_sticky_entry_and_leaves_it_alone() {
     let (mut stand, origins) = running::<2>(with_cookie);
     let (own, cookie) = visit(&stand, &origins, "a=1");
