@@ -10,7 +10,6 @@ use tokio::time::sleep;
 
 use crate::shared::context::NodeContext;
 use crate::shared::view::{ClusterView, Presence};
-use crate::types::report::Phase;
 
 const UNSTEADY: Fault = Fault::alert(
     "node",
@@ -30,10 +29,8 @@ struct Returns(BTreeMap<u64, PeerReturns>);
 
 #[derive(Default)]
 struct PeerReturns {
-    /// When its last connection began.
-    connected: Option<Time>,
-    /// Its last report announced a stop, an upgrade or a drain.
-    is_excused: bool,
+    /// The absences that are accounted for.
+    absences: u64,
     times: Vec<Time>,
 }
 
@@ -45,20 +42,14 @@ impl Returns {
         for peer in &view.peers {
             let known = self.0.entry(peer.id).or_default();
             known.times.retain(|time| now.since(*time) < WINDOW);
-            if peer.presence == Presence::Connected {
-                let is_return =
-                    known.connected.replace(peer.since).is_some_and(|before| before != peer.since);
-                known.times.extend((is_return && !known.is_excused).then_some(now));
-                known.is_excused = false;
+            if peer.presence == Presence::Connected && peer.absences > known.absences {
+                known.absences = peer.absences;
+                known.times.push(now);
             }
-            known.is_excused |= peer
-                .last_report
-                .as_ref()
-                .is_some_and(|it| it.drained || matches!(it.phase, Phase::Stopping | Phase::Upgrading));
             // A longer absence is `node-lost`.
             if peer.presence == Presence::Lost {
+                known.absences = peer.absences;
                 known.times.clear();
-                known.is_excused = true;
             }
             let is_recent = known.times.last().is_some_and(|last| now.since(*last) < STEADY_AFTER);
             if known.times.len() >= ABSENCES_MIN && is_recent {
@@ -86,7 +77,7 @@ pub(super) async fn run(node: Arc<NodeContext>) {
 mod tests {
     use super::*;
     use crate::shared::view::{Observation, PeerObservation, ViewTracker};
-    use crate::types::report::NodeReport;
+    use crate::types::report::{NodeReport, Phase};
 
     /// The seconds with the fault, if lb2 is gone in each fourth of the first 16 s, after a report with this phase.
     fn faulty_seconds(phase: Phase) -> Vec<u64> {
@@ -110,5 +101,6 @@ mod tests {
     fn a_crash_loop_is_a_fault_until_the_node_stays_but_planned_restarts_are_none() {
         assert_eq!(faulty_seconds(Phase::Running), Vec::from_iter(12..26));
         assert_eq!(faulty_seconds(Phase::Stopping), [0; 0]);
+        assert_eq!(faulty_seconds(Phase::Upgrading), [0; 0]);
     }
 }

@@ -76,6 +76,8 @@ pub struct Peer {
     /// Why a connected node is not fit.
     pub unfit: Option<Unfit>,
     lag: Lag,
+    /// How often it has fallen silent without announcing a stop, an upgrade or a drain.
+    pub absences: u64,
 }
 
 impl ClusterView {
@@ -332,6 +334,10 @@ impl ViewTracker {
             let is_behind = lag.update(now, version, newest) && !is_witness;
             report.unfit.clone().or(stopped).or(is_behind.then_some(Unfit::Behind { version, newest }))
         });
+        let has_vanished = before == Presence::Connected
+            && presence == Presence::Restarting
+            && report.as_ref().is_some_and(|it| it.phase != Phase::Stopping && !it.drained);
+        let absences = known.map_or(0, |peer| peer.absences) + u64::from(has_vanished);
         let since = if presence == before { since } else { now };
         Peer {
             id,
@@ -344,6 +350,7 @@ impl ViewTracker {
             last_report: report,
             report_age,
             unfit,
+            absences,
             lag,
         }
     }
