@@ -350,7 +350,7 @@ fn connections_of_a_move_survive_spread_although_their_node_is_on_no_walk() -> R
 #[test]
 fn a_holder_that_cannot_begin_its_connects_hands_over_although_no_check_can_fail() -> Result<()> {
     enter::lab(|| {
-        let more = "[service.check]\ntype = 'http'\n".to_owned();
+        let more = "[service.check]\ntype = 'tcp'\n".to_owned();
         let nodes = BALANCERS.map(|name| NodeSettings::new(name, &BALANCERS));
         let settings = ClusterSettings { more, ..ClusterSettings::default() };
         let all = CygnetPair::start_on(Pair::build()?, &nodes, &settings)?;
