@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::LOST_MAX;
 
-/// What a check is about.
+/// The subject of a check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Subject {
@@ -51,7 +51,7 @@ impl Subject {
     }
 }
 
-/// What a node checks about itself.
+/// The checks that a node runs on itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Check {
@@ -188,7 +188,7 @@ impl CheckState {
 /// A check that has not passed on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckResult {
-    /// What was checked.
+    /// The subject of the check.
     pub subject: Subject,
     /// The check.
     pub check: Check,

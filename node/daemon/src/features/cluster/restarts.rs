@@ -17,7 +17,7 @@ const UNSTEADY: Fault = Fault::alert(
     "see `journalctl -u cygnet` there; if it does not crash, check the link between the nodes",
 );
 
-/// So many absences within the window are a fault, until the node has stayed for [`STEADY_AFTER`].
+/// This number of absences within the window is a fault, until the node has stayed for [`STEADY_AFTER`].
 const ABSENCES_MIN: usize = 3;
 const WINDOW: Duration = Duration::from_secs(60);
 const STEADY_AFTER: Duration = Duration::from_secs(10);
