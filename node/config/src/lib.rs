@@ -63,9 +63,10 @@ pub use text::programs::Program;
 pub use validate::combined::{check_against_node, obstacles, unused_sections, vip_settings, virtual_source};
 pub use validate::spread::divide_limits;
 pub use values::http_values::{HEADERS_MAX, LIST_ENTRIES_MAX, LOGGED_HEADERS_MAX, compile_regex, list_entry};
+pub use values::path_index::PathIndex;
 pub use values::patterns::regex_patterns;
 pub use values::static_files::{DOT_FILES_MAX, DOWNLOADS_MAX, LINK_TARGETS_MAX, TRY_FILES_MAX};
 pub use values::{
     HOST_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX,
-    host_patterns, name_problem, user_name_problem,
+    host_patterns, literals, name_problem, user_name_problem,
 };

@@ -76,8 +76,8 @@ pub(crate) const LOG_MIB_MAX: u64 = 256;
 pub(crate) const MIB: u64 = 1024 * 1024;
 /// Maximum number of users of the page.
 pub const PAGE_USERS_MAX: usize = 64;
-/// Maximum number of names of a site: what public authorities put into one certificate, under all their profiles.
-pub const SITE_NAMES_MAX: usize = 25;
+/// Maximum number of names of a site. With a certificate by ACME, [`ACME_NAMES_MAX`] applies.
+pub const SITE_NAMES_MAX: usize = 1000;
 /// Maximum length of a cipher list or an HSTS value, in bytes.
 pub const LIST_BYTES_MAX: usize = 4096;
 /// Maximum value of `preempt_delay` (keepalived's limit).
@@ -87,3 +87,20 @@ pub(crate) const DRAIN_DEADLINE_MAX: Duration = Duration::from_secs(30 * 24 * 36
 
 /// Maximum number of tracked interfaces of one virtual address.
 pub(crate) const TRACKED_MAX: usize = 64;
+
+/// What to do about too many tables `[[key]]`.
+pub(crate) fn remedy_for_too_many(key: &str) -> &'static str {
+    match key {
+        "vip" => "list the addresses that can move together in `addresses` of one [[vip]]",
+        "acl" => "join lists, or write the networks of a single service into its `clients`",
+        "hook" => "join the hooks that do the same, with a list in `events`",
+        "rule" | "policy" => {
+            "join those with the same effect, since a condition takes a list, or divide the hosts among several sites"
+        }
+        "route" => "join the routes to the same service, since `names` takes a list",
+        "routes" => "summarise them into larger networks",
+        "server" => "divide them among several services",
+        "service" | "site" | "member" => "split them over several clusters",
+        _ => "remove those that are no longer needed",
+    }
+}

@@ -9,6 +9,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::locate::{self, FileKind};
 use super::misplaced;
+use crate::limits::remedy_for_too_many;
 use crate::text::problem::{Fault, Report, position, shortened, wrong_type};
 use crate::text::syntax;
 use crate::values::host_values::default_name_in;
@@ -225,7 +226,7 @@ impl<'d> Section<'d> {
         };
         if elements.len() > max {
             let what = format!("{} entries, and {max} is the limit", elements.len());
-            report.add(&value.span(), self.key(key), Fault::new(what, "split them over several clusters"));
+            report.add(&value.span(), self.key(key), Fault::new(what, remedy_for_too_many(key)));
         }
         let mut sections = Vec::new();
         for (index, element) in elements.iter().enumerate().take(max) {

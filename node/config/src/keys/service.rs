@@ -523,7 +523,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Decides what happens to the requests that meet its conditions (docs/web/rules.md).
     /// Applies to: sites, and services with `balance = "request"`.
     ///
-    /// A service can have at most 256 rules, and the first match wins. A rule matches if all its conditions hold. A condition takes one
+    /// A service can have at most 10000 rules, and the first match wins. A rule matches if all its conditions hold. A condition takes one
     /// value, or a list of up to 1024 of which one must match. Requests that match no rule go to the service's own servers, or get
     /// status 404 if it has none.
     ///

@@ -1,5 +1,7 @@
 //! The keys of `[[site]]`, beyond those of `[[service]]`.
 
+use std::collections::HashSet;
+
 use toml::de::DeValue;
 
 use super::{InDiff, Key, Shape, Show, keys};
@@ -7,7 +9,7 @@ use crate::limits::SITE_NAMES_MAX;
 use crate::model::Site;
 use crate::text::problem::Fault;
 use crate::values::host_values::host;
-use crate::values::http_values::list;
+use crate::values::http_values::list_within;
 use crate::values::text_of;
 
 /// The keys of `[[service]]` that a site does not have.
@@ -16,7 +18,7 @@ pub(crate) const NOT_IN_SITES: [&str; 8] =
 
 pub(crate) const SITE: &[Key<Site>] = keys! {
     /// The host names whose requests go to this site.
-    /// Values: a list of 1 to 25 host names, IP addresses or patterns.
+    /// Values: a list of 1 to 1000 host names, IP addresses or patterns; at most 25 with a certificate by ACME.
     ///
     /// `*.example.org` matches exactly one label, and `**.example.org` and `mail.*` one or more. `*` makes this the default site.
     /// Among the sites of an address, an exact name wins, then the longest suffix, the longest prefix, and `*`. A request for a host
@@ -70,9 +72,12 @@ pub(crate) const SITE: &[Key<Site>] = keys! {
 };
 
 fn names(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
-    let names = list(value, SITE_NAMES_MAX, |name| host(&text_of(name, 1024, "\"www.example.org\"")?))?;
-    match names.iter().enumerate().find(|(at, name)| names[..*at].contains(name)) {
-        Some((_, name)) => Err(Fault::new(format!("{name} is listed twice"), "remove one of the two")),
+    let limit =
+        (SITE_NAMES_MAX, "use a pattern such as \"*.example.org\", or divide the names among several sites");
+    let names = list_within(value, limit, |name| host(&text_of(name, 1024, "\"www.example.org\"")?))?;
+    let mut seen = HashSet::new();
+    match names.iter().find(|name| !seen.insert(*name)) {
+        Some(name) => Err(Fault::new(format!("{name} is listed twice"), "remove one of the two")),
         None => Ok(names),
     }
 }

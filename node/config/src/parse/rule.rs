@@ -7,9 +7,11 @@ use crate::model::{Clients, Conditions, Fallback, Listed, Policy, Rule, UsableBe
 use crate::text::problem::{Fault, Report};
 use crate::values::host_patterns;
 use crate::values::http_values::groups;
+use crate::values::literals::Stem;
+use crate::values::path_index::PathIndex;
 
-/// Maximum number of rules of one service. A request is matched against them in turn.
-pub const RULES_MAX: usize = 256;
+/// Maximum number of rules of one service. Those that name no beginning of a path are matched in turn.
+pub const RULES_MAX: usize = 10_000;
 
 /// The tables of a service's rules, which messages name by their number.
 pub(crate) fn sections<'d>(service: &Section<'d>, report: &mut Report<'_>) -> Vec<Section<'d>> {
@@ -20,14 +22,22 @@ pub(crate) fn sections<'d>(service: &Section<'d>, report: &mut Report<'_>) -> Ve
 pub(crate) fn rules(service: &Section<'_>, report: &mut Report<'_>) -> Option<Vec<Rule>> {
     let sections = sections(service, report);
     let rules: Vec<Option<Rule>> = sections.iter().map(|section| rule(section, report)).collect();
-    for (at, (section, rule)) in sections.iter().zip(&rules).enumerate() {
-        let hides = |earlier: &Option<Rule>| {
-            earlier.as_ref().filter(|it| !is_maintenance(it)).zip(rule.as_ref()).is_some_and(hides)
+    let valid = || rules.iter().enumerate().filter_map(|(at, rule)| Some((at, rule.as_ref()?)));
+    let lasting = valid().filter(|(_, rule)| !is_maintenance(rule));
+    let index = PathIndex::new(lasting.map(|(at, rule)| (at, &rule.when)));
+    for (at, rule) in valid() {
+        let section = &sections[at];
+        // A rule that takes all paths of this one takes the first of each condition too.
+        let samples =
+            Stem::by_condition(&rule.when).map(|stems| stems.into_iter().next().unwrap_or_default());
+        let hides = |earlier: usize| {
+            (earlier < at && rules[earlier].as_ref().is_some_and(|it| hides(it, rule))).then_some(())
         };
-        if let Some(earlier) = rules[..at].iter().position(hides) {
+        let hiding = samples.iter().filter_map(|sample| index.first(sample.as_bytes(), hides));
+        if let Some((earlier, ())) = hiding.min() {
             let what =
                 format!("rule {} matches all requests of this rule, and the first match wins", earlier + 1);
-            let remedy = match rule.as_ref().and_then(as_policy) {
+            let remedy = match as_policy(rule) {
                 Some(remedy) if !section.has("servers") => remedy,
                 _ => "move this rule above it, or merge the two".to_owned(),
             };
@@ -167,7 +177,7 @@ fn is_maintenance(rule: &Rule) -> bool {
 }
 
 /// Whether the earlier rule matches every request that the later one is written for. When in doubt, it does not.
-fn hides((earlier, later): (&Rule, &Rule)) -> bool {
+fn hides(earlier: &Rule, later: &Rule) -> bool {
     let has_exceptions = !earlier.unless.is_empty() || !earlier.unless_clients.is_empty();
     let differs_in_case = later.ignore_case && !earlier.ignore_case && earlier.when.has_path();
     !has_exceptions && !differs_in_case && is_narrower(&later.when, &earlier.when)

@@ -8,6 +8,7 @@ use super::{service, tls};
 use crate::document::section::{Section, UniqueValues};
 use crate::document::tables;
 use crate::keys::{self, NOT_IN_SITES, REFUSE, SERVICE, SITE};
+use crate::limits::ACME_NAMES_MAX;
 use crate::model::{Certificate, CheckKind, DataPath, Endpoint, Service, Site, TlsListen, Transport, Vip};
 use crate::text::problem::{Fault, Report};
 use crate::values;
@@ -106,6 +107,15 @@ fn tls(section: &Section<'_>, report: &mut Report<'_>, site: &Site) -> Option<Op
         let what = format!("no CA issues a certificate for \"{pattern}\"");
         let remedy =
             "write tls = { certificate = \"/etc/cygnet/www.pem\" }, tls = false, or tls = \"refuse\"";
+        section.fault(report, "names", Fault::new(what, remedy));
+        return None;
+    }
+    if let Certificate::Acme(names) = &tls.certificate
+        && names.len() > ACME_NAMES_MAX
+    {
+        let what = format!("{} names, and a certificate by ACME takes at most {ACME_NAMES_MAX}", names.len());
+        let remedy =
+            "divide the names among several sites, or write tls = { certificate = \"/etc/cygnet/www.pem\" }";
         section.fault(report, "names", Fault::new(what, remedy));
         return None;
     }

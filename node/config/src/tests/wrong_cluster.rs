@@ -597,3 +597,25 @@ fn a_virtual_mac_needs_hold_mode() {
                remove it, or write mode = \"hold\"";
     assert!(told.ends_with(end), "{told}");
 }
+
+#[test]
+fn the_limits_of_a_site_have_their_own_remedies() {
+    let site = |names: usize, more: &str| {
+        let names: Vec<_> = (0..names).map(|number| format!("n{number}.example.org")).collect();
+        parse_cluster(&format!("[[site]]\nnames = {names:?}\nservers = ['127.0.0.1:1']\n{more}"), "c")
+    };
+    let own = "tls = { certificate = '/etc/cygnet/all.pem' }\n";
+    let redirects = |count: usize| -> String {
+        (0..count).map(|number| format!("[[site.rule]]\npath_is = '/{number}'\nredirect = '/'\n")).collect()
+    };
+    assert!(site(1000, &format!("{own}{}", redirects(10_000))).is_ok());
+    for (refused, expected) in [
+        (site(26, ""), "takes at most 25; divide the names among several sites"),
+        (site(1001, own), "1000 is the limit; use a pattern"),
+        (site(1, &redirects(10_001)), "10000 is the limit; join those with the same effect"),
+        (site(1, &(redirects(9000) + &redirects(1))), "rule 1 matches all requests of this rule"),
+    ] {
+        let printed = printed(&refused.unwrap_err());
+        assert!(printed.contains(expected), "{printed}");
+    }
+}

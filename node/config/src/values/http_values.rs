@@ -38,19 +38,27 @@ pub(crate) fn list<T>(
     max: usize,
     parse: impl Fn(&DeValue<'_>) -> Checked<T>,
 ) -> Checked<Vec<T>> {
+    list_within(value, (max, "remove some"), parse)
+}
+
+/// Like [`list`], with the remedy for too many entries.
+pub(crate) fn list_within<T>(
+    value: &DeValue<'_>,
+    (max, remedy): (usize, &str),
+    parse: impl Fn(&DeValue<'_>) -> Checked<T>,
+) -> Checked<Vec<T>> {
     let DeValue::Array(all) = value else { return Ok(vec![parse(value)?]) };
     match all.len() {
         0 => Err(Fault::new("the list is empty", "add an entry, or remove the key")),
-        count if count > max => {
-            Err(Fault::new(format!("{count} entries, and {max} is the limit"), "remove some"))
-        }
+        count if count > max => Err(Fault::new(format!("{count} entries, and {max} is the limit"), remedy)),
         _ => all.iter().map(|one| parse(one.get_ref())).collect(),
     }
 }
 
 /// Parses a condition's list, whose entries are values or files.
 fn listed<T>(value: &DeValue<'_>, parse: impl Fn(&str) -> Checked<T>) -> Checked<Vec<Listed<T>>> {
-    list(value, LIST_ENTRIES_MAX, |entry| {
+    let remedy = "put them into a file, one on each line, and name it as \"shared:paths.list\"";
+    list_within(value, (LIST_ENTRIES_MAX, remedy), |entry| {
         let entry = text_of(entry, VALUE_BYTES_MAX, "\"file:/etc/cygnet/blocked.list\"")?;
         match entry.strip_prefix(LIST_FILE) {
             Some(path) => path_text(path, PATH_BYTES_MAX).map(Listed::File),

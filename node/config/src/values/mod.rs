@@ -6,6 +6,8 @@ pub mod host_patterns;
 pub(crate) mod host_values;
 pub(crate) mod http_values;
 pub(crate) mod inline_acl;
+pub mod literals;
+pub(crate) mod path_index;
 pub(crate) mod patterns;
 pub(crate) mod ports;
 pub(crate) mod server_url;

@@ -23,6 +23,8 @@ pub struct History {
     pub counted: Cell<PolicySet>,
     /// The same for the rules that restrict it and do not route it.
     pub counted_rules: Cell<RuleSet>,
+    /// Whether no such rule counts it.
+    pub is_uncounted: bool,
     /// The position of the policy that has refused it.
     pub refusing_policy: Cell<Option<u8>>,
     /// The time from which the rates of the policies permit it.
@@ -54,18 +56,24 @@ impl History {
     /// The history of a request that counts against no rate.
     #[must_use]
     pub fn uncounted() -> Self {
-        Self {
-            is_resumed: true,
-            counted: Cell::new(PolicySet::ALL),
-            counted_rules: Cell::new(RuleSet::ALL),
-            ..Self::default()
-        }
+        Self { is_resumed: true, counted: Cell::new(PolicySet::ALL), is_uncounted: true, ..Self::default() }
     }
 
     /// How much longer a rate limit delays the request.
     #[must_use]
     pub fn delay(&self, now: Time) -> Duration {
         self.delayed_until.get().since(now)
+    }
+
+    /// Notes that the rate of a rule counts the request. Returns false if it must not, or has done so before.
+    pub(super) fn count_for_rule(&self, position: usize) -> Result<bool, Denial> {
+        if self.is_uncounted {
+            return Ok(false);
+        }
+        let mut counted = self.counted_rules.get();
+        let is_new = counted.insert(position)?;
+        self.counted_rules.set(counted);
+        Ok(is_new)
     }
 
     /// How long the request has waited for the verdict on its password. The wait begins with the first call.

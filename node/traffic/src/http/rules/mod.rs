@@ -28,7 +28,6 @@ mod handling;
 mod history;
 pub(crate) mod lint;
 mod listing;
-mod literals;
 mod login;
 mod mounts;
 pub mod path;
@@ -53,8 +52,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::time::Time;
-use cygnet_config::all_servers;
+use cygnet_config::literals::Stem;
 use cygnet_config::model::{ClientRate, Compress, Http, HttpFile, Lookup, Rule, Selector, Service, Template};
+use cygnet_config::{PathIndex, all_servers};
 use ipnet::IpNet;
 
 pub use action::{Action, FileRequest, Forward, Matched};
@@ -69,7 +69,6 @@ use guards::RateLimit;
 use handling::{Body, Handling, Step};
 pub use history::History;
 pub use listing::{Listed, Viewer};
-use literals::Stem;
 pub use login::Login;
 use mounts::Mount;
 use path::Reading;
@@ -81,7 +80,7 @@ pub use request::{Origin, Request, Url, host_in};
 use response::Responder;
 pub use response::{Denial, LocalResponse};
 pub use restrictions::reaching_other_routes;
-use restrictions::{Restrictions, Search};
+use restrictions::{Held, Restrictions, Search};
 pub use rule_set::RuleSet;
 pub use server_counts::ServerGroup;
 use variables::Variables;
@@ -145,6 +144,7 @@ impl Output {
 #[derive(Debug)]
 pub struct Rules<T> {
     rules: Box<[(Matcher, Handling<T>)]>,
+    index: PathIndex,
     /// For the requests that match no rule.
     default: Handling<T>,
     policies: Option<Box<Policies<T>>>,
@@ -160,7 +160,7 @@ pub struct Rules<T> {
     /// Whether a condition, a file or a login depends on the path. Otherwise its meaning is the server's business.
     reads_path: bool,
     /// A path that repeated slashes make ambiguous loses them, unless it would then select one of these rules.
-    refuse_merged: RuleSet,
+    refuse_merged: BTreeSet<usize>,
     refuses_trace: bool,
     /// Whether a rule runs scripts on the service's own servers, which then take no HTTP.
     has_fastcgi_servers: bool,
@@ -216,6 +216,7 @@ impl<T: Target> Rules<T> {
             reserved,
             proxies: TrustedProxies::new(http, resources).map(Box::new),
             rules,
+            index: PathIndex::new(service.rules.iter().map(|rule| &rule.when).enumerate()),
             checked,
             reads_path,
             refuse_merged: (0..service.rules.len())
@@ -336,7 +337,7 @@ impl<T: Target> Rules<T> {
             merged = path::merge_slashes(url.path);
             let merged = Url { path: &merged, is_normalised: true, ..url };
             let of_merged = self.select(request, merged, buffer);
-            if !matches!(of_merged, Ok(Some((position, _))) if self.refuse_merged.contains(position)) {
+            if !matches!(of_merged, Ok(Some((position, _))) if self.refuse_merged.contains(&position)) {
                 routed = merged;
                 selected = of_merged;
             }
@@ -369,19 +370,17 @@ impl<T: Target> Rules<T> {
             });
             passed = passed.and(matching);
         }
-        if let Some(restrictions) = &self.restrictions {
-            let found =
-                self.search(&self.reach(&variables)).map(|search| search.of_route(buffer, &mut out.text));
-            match found.unwrap_or(Ok(RuleSet::default())) {
-                Ok(held) => variables.restrictions = held,
-                Err(denial) => passed = passed.and(Err(denial)),
-            }
+        let held = self.search(&self.reach(&variables)).map(|search| search.of_route(buffer, &mut out.text));
+        match held {
+            None => {}
+            Some(Ok(Held { refusal: None, logins })) => variables.restrictions = logins,
             // The client gets the same response as for the restricted path itself.
-            if let rule @ Some(_) = restrictions.refusal(variables.restrictions) {
+            Some(Ok(Held { refusal: rule, .. })) => {
                 handling = self.handling(rule);
                 variables =
                     Variables { rule, policies: variables.policies, ..Variables::new(request, routed) };
             }
+            Some(Err(denial)) => passed = passed.and(Err(denial)),
         }
         let target = handling.target.as_ref().unwrap_or(own);
         out.clear();
@@ -408,7 +407,13 @@ impl<T: Target> Rules<T> {
     /// `None` if no other rule can restrict the request. Without a rule, it has matched none and keeps its path.
     fn search<'v>(&'v self, reach: &'v Reach<'v, T>) -> Option<Search<'v, T>> {
         let restrictions = self.restrictions.as_deref()?;
-        Some(Search { restrictions, rules: &self.rules, position: reach.variables.rule?, reach })
+        Some(Search {
+            restrictions,
+            rules: &self.rules,
+            index: &self.index,
+            position: reach.variables.rule?,
+            reach,
+        })
     }
 
     /// Checks whether a request may take the action of its rule. `target` is the service that the rule leads to.
@@ -673,12 +678,10 @@ impl<T: Target> Rules<T> {
 
     fn first_match(&self, request: &Request<'_>, url: Url<'_>) -> Result<Option<(usize, usize)>, Denial> {
         let subject = Subject { request, host: url.name(), path: url.path };
-        for (position, (matcher, _)) in self.rules.iter().enumerate() {
-            if let Some(prefix) = matcher.find(&subject)? {
-                return Ok(Some((position, prefix - usize::from(url.path[..prefix].ends_with(b"/")))));
-            }
-        }
-        Ok(None)
+        let first = self.index.first(url.path, |position| self.rules[position].0.find(&subject).transpose());
+        let Some((position, prefix)) = first else { return Ok(None) };
+        let prefix = prefix?;
+        Ok(Some((position, prefix - usize::from(url.path[..prefix].ends_with(b"/")))))
     }
 
     fn body(&self, status: u16, body: &Body) -> Option<Page> {

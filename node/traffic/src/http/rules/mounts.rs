@@ -5,12 +5,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cygnet_config::literals::Stem;
 use cygnet_config::model::{Conditions, Listed, Rule, Selector, Service};
 use percent_encoding::percent_decode_str;
 
 use super::Resources;
 use super::conditions::Matcher;
-use super::literals::Stem;
 use crate::http::files::Directory;
 
 /// The directory of one rule.

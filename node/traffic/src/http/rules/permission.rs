@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::reach::Reach;
-use super::{FileRequest, Rules, Target};
+use super::{FileRequest, Held, Rules, Target};
 
 impl<T: Target> Rules<T> {
     /// Tells the lookup which files add no policy and no restriction to those that the request has passed.
@@ -15,13 +15,14 @@ impl<T: Target> Rules<T> {
         if policies.is_none() && search.is_none() {
             return;
         }
+        let passed_rules = Held { refusal: None, logins: passed.restrictions };
         let mut adds_nothing = |name: &Path| {
             let mut with_policies = passed.policies;
-            let mut with_rules = passed.restrictions;
+            let mut with_rules = passed_rules;
             policies.is_none_or(|it| it.add_file(&mut with_policies, reach, name, buffer).is_ok())
                 && search.as_ref().is_none_or(|it| it.add_file(&mut with_rules, name, buffer).is_ok())
                 && with_policies == passed.policies
-                && with_rules == passed.restrictions
+                && with_rules == passed_rules
         };
         let history = passed.request.history;
         let mut permitted: Vec<PathBuf> = history.files.clone();

@@ -5,11 +5,11 @@
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path};
 
+use cygnet_config::literals::ANY_NAME;
 use percent_encoding::percent_decode;
 
 use super::conditions::Subject;
 use super::handling::Handling;
-use super::literals::ANY_NAME;
 use super::mounts::{Mount, join};
 use super::path::{self, Reading};
 use super::variables::Variables;

@@ -44,6 +44,7 @@ pub enum Denial {
     Banned,
     /// By `deny` or `allow_clients` of a policy.
     Forbidden,
+    TooManyLogins,
     NoRule,
     NoScript,
     BodyTooLarge,
@@ -68,6 +69,7 @@ impl Denial {
             | Self::ClientDenied
             | Self::Banned
             | Self::Forbidden
+            | Self::TooManyLogins
             | Self::Delayed
             | Self::NoRule
             | Self::TooManyRequests(_) => Outcome::Denied,
@@ -109,6 +111,7 @@ impl Denial {
             Self::ClientDenied => (403, "the access list of the service denies the client\n"),
             Self::Banned => (403, "the client is banned\n"),
             Self::Forbidden => (403, "a policy refuses the request\n"),
+            Self::TooManyLogins => (403, "more than 15 rules with a login match the request\n"),
             Self::NoRule => (404, "no rule matches the request\n"),
             Self::NoScript => (404, "there is no such script\n"),
             Self::BodyTooLarge => (413, "the request body is too large\n"),

@@ -4,13 +4,13 @@ use std::cell::OnceCell;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
+use cygnet_config::literals::parse;
 use cygnet_config::model::{Clients, Conditions, HeaderCondition, HeaderTest, Listed, Policy, Service};
 use cygnet_config::{Place, conditions_line};
 use regex_syntax::hir::{Class, Hir, HirKind};
 
 use crate::access::leaks::STRANGERS;
 use crate::http::rules::conditions::{Matcher, Subject};
-use crate::http::rules::literals::parse;
 use crate::http::rules::variables::Variables;
 use crate::http::rules::{History, Origin, Request, Resources, path};
 

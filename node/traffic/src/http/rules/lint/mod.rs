@@ -42,17 +42,27 @@ pub(crate) fn undeclared_exceptions(
 }
 
 fn overlaps<'s>(rules: &[Rule], site: impl Fn() -> &'s Site<'s>) -> Vec<((usize, usize), Finding)> {
-    let skipped_rates =
-        pairs(rules, |rule, rate| rule < rate && order::may_skip_rate(&rules[rule], &rules[rate]))
-            .filter_map(|(rule, rate)| Some(((rule, rate), order::skipped_rate(site(), rule, rate)?)));
+    let positions =
+        |has: fn(&Rule) -> bool| (0..rules.len()).filter(|at| has(&rules[*at])).collect::<Vec<_>>();
+    let all = positions(|_| true);
+    let limits = positions(order::has_only_rate);
+    let modifiers = positions(order::only_modifies);
+    let skipped_rates = pairs(&all, &limits, |rule, rate| order::may_skip_rate(&rules[rule], &rules[rate]))
+        .filter_map(|(rule, rate)| Some(((rule, rate), order::skipped_rate(site(), rule, rate)?)));
     let diversions =
-        pairs(rules, |rule, route| rule < route && order::may_divert(rules, &rules[rule], &rules[route]))
+        pairs(&modifiers, &all, |rule, route| order::may_divert(rules, &rules[rule], &rules[route]))
             .filter_map(|(rule, route)| Some(((rule, route), order::diversion(site(), rule, route)?)));
     skipped_rates.chain(diversions).collect()
 }
 
-fn pairs(rules: &[Rule], is_suspect: impl Fn(usize, usize) -> bool) -> impl Iterator<Item = (usize, usize)> {
-    let count = rules.len();
-    let all = (0..count).flat_map(move |second| (0..count).map(move |first| (first, second)));
-    all.filter(move |(first, second)| first != second && is_suspect(*first, *second)).take(PAIRS_TRIED)
+/// The suspect pairs of one of `firsts` and a later one of `seconds`.
+fn pairs(
+    firsts: &[usize],
+    seconds: &[usize],
+    is_suspect: impl Fn(usize, usize) -> bool,
+) -> impl Iterator<Item = (usize, usize)> {
+    let all = seconds.iter().flat_map(move |&second| {
+        firsts.iter().take_while(move |first| **first < second).map(move |&first| (first, second))
+    });
+    all.filter(move |(first, second)| is_suspect(*first, *second)).take(PAIRS_TRIED)
 }

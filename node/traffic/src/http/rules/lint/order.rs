@@ -10,15 +10,16 @@ use super::examples::{Example, Site, own_paths};
 const HIDDEN: &str = "(hidden)";
 const OWN_VALUE: &str = ", with the rule's own value for (hidden)";
 
-/// Whether `rule` serves requests without the rate of `limited`, and is no evident exception to it.
-///
 /// The rate of a rule with a login holds wherever that login does.
+pub(super) fn has_only_rate(rule: &Rule) -> bool {
+    rule.request_rate.is_some() && !rule.requires_login() && !rule.refuses()
+}
+
+/// Whether `rule` serves requests without the rate of `limited`, and is no evident exception to it.
 pub(super) fn may_skip_rate(rule: &Rule, limited: &Rule) -> bool {
-    let has_only_rate = limited.request_rate.is_some() && !limited.requires_login() && !limited.refuses();
     let Conditions { clients, peer, header, query, .. } = &rule.when;
     let names_clients = !clients.is_empty() || !peer.is_empty() || !header.is_empty() || !query.is_empty();
-    has_only_rate
-        && (rule.forwards() || rule.files.is_some())
+    (rule.forwards() || rule.files.is_some())
         && rule.request_rate.is_none()
         && !rule.requires_login()
         && !names_clients
@@ -68,9 +69,14 @@ fn as_exception(site: &Site<'_>, rule: usize, other: usize) -> String {
     advice
 }
 
-/// Whether `rule` seems to be written only for a limit, a login or a header, while `route` leads elsewhere.
+/// Whether a rule seems to be written only for a limit, a login or a header.
+pub(super) fn only_modifies(rule: &Rule) -> bool {
+    !rule.has_action() && rule.modifies()
+}
+
+/// Whether `route` leads elsewhere than a `rule` that [only modifies](only_modifies).
 pub(super) fn may_divert(rules: &[Rule], rule: &Rule, route: &Rule) -> bool {
-    if rule.has_action() || !rule.modifies() || !route.has_action() || route.refuses() {
+    if !route.has_action() || route.refuses() {
         return false;
     }
     // Above a route for all requests, some rule must be meant for the service's own servers.

@@ -1,10 +1,11 @@
 //! Which rules are restrictions, and which earlier rules are exceptions to them (`docs/reference/rules.md`).
 
+use std::cell::OnceCell;
+
+use cygnet_config::literals::{ANY_NAME, Stem};
 use cygnet_config::model::{BasicAuth, Conditions, Listed, Rule, RuleAuth};
 use cygnet_config::{compile_regex, is_narrower};
 use regex::bytes::Regex;
-
-use crate::http::rules::literals::{ANY_NAME, Stem};
 
 /// For which of its requests an earlier rule is an exception to a restriction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,25 +16,36 @@ pub(super) enum Exception {
     Always,
 }
 
+/// The earlier rules that are exceptions to one restriction, in their order.
+#[derive(Debug)]
+pub(super) struct Exceptions(Box<[(u16, Exception)]>);
+
+impl Exceptions {
+    pub(super) fn of(&self, earlier: usize) -> Exception {
+        let found = self.0.binary_search_by_key(&earlier, |(position, _)| usize::from(*position));
+        found.map_or(Exception::Never, |at| self.0[at].1)
+    }
+}
+
 /// The rules of a service, with what is costly to derive from their conditions.
 pub(super) struct Order<'r> {
     rules: &'r [Rule],
     stems: Vec<Stem>,
+    /// The positions of the rules that [serve](serves).
+    pub(super) serving: Vec<usize>,
     /// The expressions of each rule that has no other condition.
-    patterns: Vec<Vec<Regex>>,
+    patterns: Vec<OnceCell<Vec<Regex>>>,
+    has_no_other_purpose: Vec<OnceCell<bool>>,
 }
 
 impl<'r> Order<'r> {
     pub(super) fn new(rules: &'r [Rule]) -> Self {
-        let patterns = |rule: &Rule| {
-            let others = Conditions { path_regex: Vec::new(), ..rule.when.clone() };
-            let own = rule.when.path_regex.iter().filter(|_| others == Conditions::default());
-            own.flat_map(|pattern| compile_regex(pattern, rule.ignore_case)).collect()
-        };
         Self {
             rules,
             stems: rules.iter().map(|rule| Stem::of(&rule.when)).collect(),
-            patterns: rules.iter().map(patterns).collect(),
+            serving: (0..rules.len()).filter(|position| serves(&rules[*position])).collect(),
+            patterns: vec![OnceCell::new(); rules.len()],
+            has_no_other_purpose: vec![OnceCell::new(); rules.len()],
         }
     }
 
@@ -53,12 +65,12 @@ impl<'r> Order<'r> {
     }
 
     /// The relation of each earlier rule to the restriction at `position`.
-    pub(super) fn exceptions(&self, position: usize) -> Box<[Exception]> {
+    pub(super) fn exceptions(&self, position: usize) -> Exceptions {
         let names_paths = self.names_paths(position);
         let restriction = &self.rules[position];
         let exception = |earlier: usize| {
             let rule = &self.rules[earlier];
-            if !serves(rule) || !self.overlap(earlier, position) || is_accident(rule, restriction) {
+            if !self.overlap(earlier, position) || is_accident(rule, restriction) {
                 Exception::Never
             } else if names_clients(rule)
                 || waives_login(rule, restriction)
@@ -73,7 +85,9 @@ impl<'r> Order<'r> {
                 Exception::Never
             }
         };
-        (0..position).map(exception).collect()
+        let earlier = self.serving.iter().take_while(|earlier| **earlier < position);
+        let all = earlier.map(|earlier| (*earlier as u16, exception(*earlier)));
+        Exceptions(all.filter(|(_, exception)| *exception != Exception::Never).collect())
     }
 
     /// Whether a rule has only conditions, and its requests would go to the same servers without it.
@@ -81,12 +95,14 @@ impl<'r> Order<'r> {
         let is_route = |later: usize| {
             self.rules[later].has_action() && !self.rules[later].refuses() && self.overlap(position, later)
         };
-        has_only_conditions(&self.rules[position]) && !(position + 1..self.rules.len()).any(is_route)
+        *self.has_no_other_purpose[position].get_or_init(|| {
+            has_only_conditions(&self.rules[position]) && !(position + 1..self.rules.len()).any(is_route)
+        })
     }
 
     /// Whether the expression of a rule takes all paths of an entry in these conditions.
     fn is_wider(&self, position: usize, when: &Conditions) -> bool {
-        if self.patterns[position].is_empty() {
+        if self.patterns(position).is_empty() {
             return false;
         }
         let prefixes = when.path.iter().filter_map(Listed::value);
@@ -99,7 +115,16 @@ impl<'r> Order<'r> {
     }
 
     fn matches(&self, position: usize, path: &str) -> bool {
-        self.patterns[position].iter().any(|pattern| pattern.is_match(path.as_bytes()))
+        self.patterns(position).iter().any(|pattern| pattern.is_match(path.as_bytes()))
+    }
+
+    fn patterns(&self, position: usize) -> &[Regex] {
+        self.patterns[position].get_or_init(|| {
+            let rule = &self.rules[position];
+            let others = Conditions { path_regex: Vec::new(), ..rule.when.clone() };
+            let own = rule.when.path_regex.iter().filter(|_| others == Conditions::default());
+            own.flat_map(|pattern| compile_regex(pattern, rule.ignore_case)).collect()
+        })
     }
 }
 

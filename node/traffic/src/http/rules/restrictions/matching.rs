@@ -2,18 +2,21 @@
 
 use std::path::Path;
 
+use cygnet_config::PathIndex;
+
 use super::exceptions::Exception;
-use super::{Demand, Restriction, Restrictions, Route, Scope};
+use super::{Demand, Held, Restriction, Restrictions, Route, Scope};
 use crate::http::files::Script;
 use crate::http::rules::conditions::{Matcher, Subject};
 use crate::http::rules::handling::Handling;
 use crate::http::rules::reach::{Reach, for_each_reading, holds_for_all_readings};
-use crate::http::rules::{Denial, RuleSet, Target};
+use crate::http::rules::{Denial, Target};
 
 /// The search for one request.
 pub(in crate::http::rules) struct Search<'a, T> {
     pub(in crate::http::rules) restrictions: &'a Restrictions,
     pub(in crate::http::rules) rules: &'a [(Matcher, Handling<T>)],
+    pub(in crate::http::rules) index: &'a PathIndex,
     /// The rule that routes the request.
     pub(in crate::http::rules) position: usize,
     pub(in crate::http::rules) reach: &'a Reach<'a, T>,
@@ -25,6 +28,14 @@ struct Chosen {
     length: usize,
     /// Whether it is the name of a script that gets the rule's requests.
     is_front_controller: bool,
+}
+
+/// The earlier rules that can make an exception.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Among {
+    All,
+    /// Those to which the route's rewritten paths mean something.
+    Related,
 }
 
 /// Who has chosen a file.
@@ -41,29 +52,24 @@ impl<T: Target> Search<'_, T> {
         &self,
         reading: &mut Vec<u8>,
         target: &mut Vec<u8>,
-    ) -> Result<RuleSet, Denial> {
-        let mut found = RuleSet::default();
+    ) -> Result<Held, Denial> {
+        let mut found = Held::default();
         let route = self.route();
         if !route.serves {
             return Ok(found);
         }
-        // No earlier rule matches the client's path, or it would route the request.
-        for restriction in self.others().filter(|it| it.position > self.position) {
-            if restriction.exceptions[self.position] == Exception::Always {
-                continue;
+        self.for_each_candidate(&self.reach.subject(), reading, |restriction, subject| {
+            // No earlier rule matches the client's path, or it would route the request.
+            if restriction.position > self.position
+                && restriction.exceptions.of(self.position) != Exception::Always
+                && self.covers(restriction, subject, Among::All)?
+            {
+                found.add(restriction)?;
             }
-            self.for_each_reading(restriction, &self.reach.subject(), reading, |subject| {
-                if self.covers(restriction, subject, RuleSet::default())? {
-                    found = found.with(restriction.position);
-                }
-                Ok(())
-            })?;
-        }
+            Ok(())
+        })?;
         let chosen = Chosen { length: route.rewritten.len(), is_front_controller: route.rewrites_to_script };
-        if self.others().any(|it| it.scope != Scope::AllTargets) {
-            self.reach
-                .with_rewritten(target, |subject| self.add_target(&mut found, subject, chosen, reading))?;
-        }
+        self.reach.with_rewritten(target, |subject| self.add_target(&mut found, subject, chosen, reading))?;
         for file in &self.reach.variables.request.history.files {
             self.add_file(&mut found, file, reading)?;
         }
@@ -75,24 +81,16 @@ impl<T: Target> Search<'_, T> {
     }
 
     /// Adds the restrictions that compare the query of a `fallback`. The others have seen its script already.
-    fn add_query(
-        &self,
-        found: &mut RuleSet,
-        target: &Subject<'_>,
-        buffer: &mut Vec<u8>,
-    ) -> Result<(), Denial> {
-        let mut of_target = RuleSet::default();
-        self.add_target(&mut of_target, target, Chosen::default(), buffer)?;
-        for position in of_target.positions().filter(|at| self.rules[*at].0.reads_query()) {
-            *found = found.with(position);
-        }
-        Ok(())
+    fn add_query(&self, found: &mut Held, target: &Subject<'_>, buffer: &mut Vec<u8>) -> Result<(), Denial> {
+        self.for_each_covering(target, Chosen::default(), buffer, |restriction| {
+            if self.matcher(restriction).reads_query() { found.add(restriction) } else { Ok(()) }
+        })
     }
 
     /// Adds the restrictions of a file, which is below the rule's directory or absolute. `buffer` is overwritten.
     pub(in crate::http::rules) fn add_file(
         &self,
-        found: &mut RuleSet,
+        found: &mut Held,
         file: &Path,
         buffer: &mut Vec<u8>,
     ) -> Result<(), Denial> {
@@ -100,7 +98,7 @@ impl<T: Target> Search<'_, T> {
         self.add_paths(found, file, if is_fallback { Choice::Fallback } else { Choice::Client }, buffer)
     }
 
-    fn add_script(&self, found: &mut RuleSet, script: &Script, buffer: &mut Vec<u8>) -> Result<(), Denial> {
+    fn add_script(&self, found: &mut Held, script: &Script, buffer: &mut Vec<u8>) -> Result<(), Denial> {
         // It is also the index of its directory.
         let is_front_script =
             self.reach.handling.directory().is_some_and(|it| it.is_front_script(&script.path))
@@ -120,59 +118,63 @@ impl<T: Target> Search<'_, T> {
     /// Adds the restrictions of a script that exempt the request's path only as that of a file, as `.css` does `/a.php/b.css`.
     fn add_closed_routes(
         &self,
-        found: &mut RuleSet,
+        found: &mut Held,
         script: &Script,
         buffer: &mut Vec<u8>,
     ) -> Result<(), Denial> {
-        for restriction in self.others() {
-            let is_exempt = |subject: &Subject<'_>| self.exempts(restriction, subject, RuleSet::default());
+        let mut reading = Vec::new();
+        let mut is_closed = |restriction: &Restriction| {
+            let is_exempt = |subject: &Subject<'_>| self.exempts(restriction, subject, Among::All);
             let hides_name = restriction.demand == Demand::Nobody && restriction.scope == Scope::Paths;
-            if hides_name
-                || !holds_for_all_readings(&self.reach.subject(), buffer, is_exempt)
-                || self.reach.opens_route(script, buffer, is_exempt)
-            {
-                continue;
-            }
-            self.reach.for_each_path(&script.path, buffer, |path| {
-                path.for_each_request(|subject| {
-                    if self.covers(restriction, subject, RuleSet::default())? {
-                        *found = found.with(restriction.position);
+            !hides_name
+                && holds_for_all_readings(&self.reach.subject(), &mut reading, is_exempt)
+                && !self.reach.opens_route(script, &mut reading, is_exempt)
+        };
+        self.reach.for_each_path(&script.path, buffer, |path| {
+            path.for_each_request(|subject| {
+                for restriction in self.candidates(subject.path) {
+                    if is_closed(restriction) && self.covers(restriction, subject, Among::All)? {
+                        found.add(restriction)?;
                     }
-                    Ok(())
-                })
-            })?;
-        }
-        Ok(())
+                }
+                Ok(())
+            })
+        })
     }
 
     /// Adds the restrictions of a target that the client has not sent. Its path is still encoded.
     fn add_target(
         &self,
-        found: &mut RuleSet,
+        found: &mut Held,
         target: &Subject<'_>,
         chosen: Chosen,
         buffer: &mut Vec<u8>,
     ) -> Result<(), Denial> {
-        let unrelated = self.route().unrelated;
-        for restriction in self.others() {
-            if restriction.scope == Scope::AllTargets || unrelated.contains(restriction.position) {
-                continue;
+        self.for_each_covering(target, chosen, buffer, |restriction| found.add(restriction))
+    }
+
+    fn for_each_covering(
+        &self,
+        target: &Subject<'_>,
+        chosen: Chosen,
+        buffer: &mut Vec<u8>,
+        mut visit: impl FnMut(&Restriction) -> Result<(), Denial>,
+    ) -> Result<(), Denial> {
+        self.for_each_candidate(target, buffer, |restriction, subject| {
+            if restriction.scope != Scope::AllTargets
+                && !self.is_unrelated(restriction.position)
+                && self.covers(restriction, subject, Among::Related)?
+                && !self.is_meant(restriction, subject, chosen)
+            {
+                visit(restriction)?;
             }
-            self.for_each_reading(restriction, target, buffer, |subject| {
-                if self.covers(restriction, subject, unrelated)?
-                    && !self.is_meant(restriction, subject, chosen)
-                {
-                    *found = found.with(restriction.position);
-                }
-                Ok(())
-            })?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     fn add_paths(
         &self,
-        found: &mut RuleSet,
+        found: &mut Held,
         file: &Path,
         choice: Choice,
         buffer: &mut Vec<u8>,
@@ -190,18 +192,17 @@ impl<T: Target> Search<'_, T> {
                 length: path.len().saturating_sub(of_client),
                 is_front_controller: choice == Choice::FrontController,
             };
-            for restriction in self.others().filter(|it| it.scope == Scope::Paths) {
-                path.for_each_request(|subject| {
+            path.for_each_request(|subject| {
+                for restriction in self.candidates(subject.path).filter(|it| it.scope == Scope::Paths) {
                     if self.matcher(restriction).find(subject)?.is_some()
-                        && !path.aliases().any(|it| self.exempts(restriction, &it, RuleSet::default()))
+                        && !path.aliases().any(|it| self.exempts(restriction, &it, Among::All))
                         && !self.is_meant(restriction, subject, chosen)
                     {
-                        *found = found.with(restriction.position);
+                        found.add(restriction)?;
                     }
-                    Ok(())
-                })?;
-            }
-            Ok(())
+                }
+                Ok(())
+            })
         })
     }
 
@@ -220,57 +221,61 @@ impl<T: Target> Search<'_, T> {
         holds_for_all_readings(&self.reach.subject(), &mut Vec::new(), |sent| {
             let matcher = self.matcher(restriction);
             matcher.exempts(sent)
-                || (matches!(matcher.find(sent), Ok(Some(_)))
-                    && self.exempts(restriction, sent, RuleSet::default()))
+                || (matches!(matcher.find(sent), Ok(Some(_))) && self.exempts(restriction, sent, Among::All))
         })
     }
 
-    /// Whether a restriction matches, and has no exception. The `ignored` rules make none.
-    fn covers(
-        &self,
-        restriction: &Restriction,
-        subject: &Subject<'_>,
-        ignored: RuleSet,
-    ) -> Result<bool, Denial> {
+    /// Whether a restriction matches, and has no exception.
+    fn covers(&self, restriction: &Restriction, subject: &Subject<'_>, among: Among) -> Result<bool, Denial> {
         match self.matcher(restriction).find(subject) {
             Ok(None) => Ok(false),
-            _ if self.exempts(restriction, subject, ignored) => Ok(false),
+            _ if self.exempts(restriction, subject, among) => Ok(false),
             found => found.map(|_| true),
         }
     }
 
     /// Whether `unless` or an earlier rule is certain to exempt a request.
-    fn exempts(&self, restriction: &Restriction, subject: &Subject<'_>, ignored: RuleSet) -> bool {
+    fn exempts(&self, restriction: &Restriction, subject: &Subject<'_>, among: Among) -> bool {
         let matcher = self.matcher(restriction);
-        let is_exception = |(earlier, exception): (usize, &Exception)| {
-            if *exception == Exception::Never || ignored.contains(earlier) {
+        let is_exception = |earlier: usize| {
+            let exception = restriction.exceptions.of(earlier);
+            if exception == Exception::Never || (among == Among::Related && self.is_unrelated(earlier)) {
                 return false;
             }
             let Ok(Some(prefix)) = self.rules[earlier].0.find(subject) else { return false };
             let parts = self.restrictions.routes[earlier].parts.iter().map(Vec::as_slice);
             let named = parts.filter(|part| contains(subject.path, part)).chain([&subject.path[..prefix]]);
-            *exception == Exception::Always || matcher.has_paths(subject, named)
+            exception == Exception::Always || matcher.has_paths(subject, named)
         };
-        matcher.exempts(subject) || restriction.exceptions.iter().enumerate().any(is_exception)
+        matcher.exempts(subject) || self.index.candidates(subject.path).any(is_exception)
     }
 
+    /// Passes on each reading of a path that is still encoded, with each restriction that may match it.
+    ///
     /// A site that compares no path passes each one as it is, also with a dot segment.
-    fn for_each_reading(
+    fn for_each_candidate(
         &self,
-        restriction: &Restriction,
         subject: &Subject<'_>,
         buffer: &mut Vec<u8>,
-        mut visit: impl FnMut(&Subject<'_>) -> Result<(), Denial>,
+        mut visit: impl FnMut(&Restriction, &Subject<'_>) -> Result<(), Denial>,
     ) -> Result<(), Denial> {
-        if self.matcher(restriction).reads_path() {
-            for_each_reading(subject, buffer, visit)
+        let mut visit_all =
+            |subject: &Subject<'_>| self.candidates(subject.path).try_for_each(|it| visit(it, subject));
+        if self.restrictions.reads_path {
+            for_each_reading(subject, buffer, visit_all)
         } else {
-            visit(subject)
+            visit_all(subject)
         }
     }
 
-    fn others(&self) -> impl Iterator<Item = &Restriction> {
-        self.restrictions.entries.iter().filter(|restriction| restriction.position != self.position)
+    /// The restrictions of the other rules that may match a path.
+    fn candidates(&self, path: &[u8]) -> impl Iterator<Item = &Restriction> {
+        let all = self.restrictions.index.candidates(path).map(|at| &self.restrictions.entries[at]);
+        all.filter(|restriction| restriction.position != self.position)
+    }
+
+    fn is_unrelated(&self, other: usize) -> bool {
+        self.route().is_unrelated(&self.restrictions.routes[other])
     }
 
     fn route(&self) -> &Route {

@@ -7,22 +7,24 @@
 mod exceptions;
 mod matching;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::Arc;
 
 use cygnet_base::time::Time;
-use cygnet_config::model::{BasicAuth, Piece, Rule, ScriptPattern, Service};
+use cygnet_config::PathIndex;
+use cygnet_config::literals::{self, Stem};
+use cygnet_config::model::{BasicAuth, Endpoint, HostName, Piece, Rule, ScriptPattern, Service};
 use percent_encoding::percent_decode_str;
 
-use exceptions::{Exception, Order, is_catch_all, is_restriction, refuses_everybody, serves};
+use exceptions::{Exception, Exceptions, Order, is_catch_all, is_restriction, refuses_everybody, serves};
 pub(super) use matching::Search;
 
 use super::authentication::Authenticator;
 use super::conditions::Matcher;
 use super::handling::Handling;
-use super::literals::{self, Stem};
 use super::{Denial, Request, RuleSet, Target, guards};
 use crate::http::files::scripts;
 
@@ -30,8 +32,30 @@ use crate::http::files::scripts;
 pub(super) struct Restrictions {
     /// In the order of their rules.
     entries: Box<[Restriction]>,
+    /// Of the positions in `entries`.
+    index: PathIndex,
+    /// Whether one of them has a condition or an exception on the path.
+    reads_path: bool,
     /// One for each rule.
     routes: Box<[Route]>,
+}
+
+/// The restrictions of other rules that hold for a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Held {
+    /// The first rule that responds with an error.
+    pub(super) refusal: Option<usize>,
+    pub(super) logins: RuleSet,
+}
+
+impl Held {
+    fn add(&mut self, restriction: &Restriction) -> Result<(), Denial> {
+        if let Demand::Login { .. } = restriction.demand {
+            return self.logins.insert(restriction.position).map(drop);
+        }
+        self.refusal = self.refusal.into_iter().chain([restriction.position]).min();
+        Ok(())
+    }
 }
 
 #[derive(Debug)]
@@ -40,8 +64,7 @@ struct Restriction {
     demand: Demand,
     /// What it compares of the request target. Only that can differ after a rewrite, or for a file.
     scope: Scope,
-    /// One for each earlier rule.
-    exceptions: Box<[Exception]>,
+    exceptions: Exceptions,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,9 +95,21 @@ struct Route {
     rewritten: Vec<u8>,
     /// Whether that names a script.
     rewrites_to_script: bool,
-    /// The rules for other servers, to which its rewritten paths mean nothing.
-    unrelated: RuleSet,
+    /// Whether only its servers see the rewritten path.
+    rewrites_for_servers: bool,
+    destination: Destination,
 }
+
+/// Where the requests of a rule end.
+#[derive(Debug)]
+enum Destination {
+    Refusal,
+    Proxy,
+    /// The rules for one service share the set.
+    Servers(Arc<Servers>),
+}
+
+type Servers = HashSet<(Endpoint, Option<HostName>)>;
 
 impl Restrictions {
     /// `None` if no rule of the service is a restriction. `compiled` has the same rules.
@@ -84,24 +119,23 @@ impl Restrictions {
             return None;
         }
         let entries = entries(rules, &Order::new(rules));
-        let servers = |position: usize| {
-            let target = compiled[position].1.target.as_ref().map_or(service, Target::settings);
-            target.servers.iter().map(|server| (&server.address, &server.host))
-        };
-        let unrelated = |position: usize| {
-            let rule = &rules[position];
-            if rule.rewrite.is_none() || rule.has_directory() {
-                return RuleSet::default();
-            }
-            let own: HashSet<_> = servers(position).collect();
-            let shares_server = |other: usize| {
-                rules[other].forwards()
-                    && (rules[other].service == rule.service || servers(other).any(|it| own.contains(&it)))
-            };
-            (0..rules.len()).filter(|other| !rules[*other].refuses() && !shares_server(*other)).collect()
-        };
-        let routes = rules.iter().enumerate().map(|(position, rule)| Route::new(rule, unrelated(position)));
-        (!entries.is_empty()).then(|| Self { entries: entries.into(), routes: routes.collect() })
+        if entries.is_empty() {
+            return None;
+        }
+        let mut by_service = HashMap::<&str, Arc<Servers>>::new();
+        let routes = rules.iter().zip(compiled).map(|(rule, (_, handling))| {
+            let target = handling.target.as_ref().map_or(service, Target::settings);
+            let servers = by_service.entry(&target.name).or_insert_with(|| {
+                Arc::new(target.servers.iter().map(|it| (it.address.clone(), it.host.clone())).collect())
+            });
+            Route::new(rule, servers)
+        });
+        Some(Self {
+            routes: routes.collect(),
+            index: PathIndex::new(entries.iter().map(|it| &rules[it.position].when).enumerate()),
+            reads_path: entries.iter().any(|it| compiled[it.position].0.reads_path()),
+            entries: entries.into(),
+        })
     }
 
     /// The beginnings of the paths that the restrictions name.
@@ -119,12 +153,8 @@ impl Restrictions {
     }
 
     fn each(&self, held: RuleSet) -> impl Iterator<Item = &Restriction> {
-        self.entries.iter().filter(move |restriction| held.contains(restriction.position))
-    }
-
-    /// The first of these rules that responds with an error.
-    pub(super) fn refusal(&self, held: RuleSet) -> Option<usize> {
-        self.each(held).find(|it| !matches!(it.demand, Demand::Login { .. })).map(|it| it.position)
+        let find = |position| self.entries.binary_search_by_key(&position, |it| it.position).ok();
+        held.positions().filter_map(find).map(|at| &self.entries[at])
     }
 
     /// Checks the passwords of these rules, after their rates, which limit guessing.
@@ -135,10 +165,9 @@ impl Restrictions {
         request: &Request<'_>,
         now: Time,
     ) -> Result<(), Denial> {
-        let counted = &request.history.counted_rules;
         for restriction in self.each(held) {
             let (_, handling) = &rules[restriction.position];
-            if !counted.replace(counted.get().with(restriction.position)).contains(restriction.position) {
+            if request.history.count_for_rule(restriction.position)? {
                 guards::count_again(handling.rate.as_ref(), request, now)?;
             }
             if matches!(restriction.demand, Demand::Login { has_password: true, .. }) {
@@ -197,7 +226,8 @@ fn entries(rules: &[Rule], order: &Order<'_>) -> Vec<Restriction> {
 }
 
 impl Route {
-    fn new(rule: &Rule, unrelated: RuleSet) -> Self {
+    /// `servers` are those of the rule's service.
+    fn new(rule: &Rule, servers: &Arc<Servers>) -> Self {
         let mut parts = literals::parts(&rule.when);
         let extensions = rule.scripts.iter().filter_map(ScriptPattern::extension);
         parts.extend(extensions.map(|extension| format!(".{extension}").into_bytes()));
@@ -213,8 +243,27 @@ impl Route {
             rewrites_to_script: rule.lists_script(script)
                 || scripts::extension(Path::new(script), true).is_some(),
             rewritten: rewritten.as_bytes().to_vec(),
-            unrelated,
+            rewrites_for_servers: rule.rewrite.is_some() && !rule.has_directory(),
+            destination: if rule.refuses() {
+                Destination::Refusal
+            } else if rule.forwards() {
+                Destination::Servers(Arc::clone(servers))
+            } else {
+                Destination::Proxy
+            },
         }
+    }
+
+    /// Whether this rule's rewritten paths mean nothing to another rule, because that is for other servers.
+    fn is_unrelated(&self, other: &Self) -> bool {
+        self.rewrites_for_servers
+            && match (&self.destination, &other.destination) {
+                (_, Destination::Refusal) => false,
+                (Destination::Servers(own), Destination::Servers(other)) => {
+                    !Arc::ptr_eq(own, other) && own.is_disjoint(other)
+                }
+                _ => true,
+            }
     }
 
     /// Whether `rewrite` names this script, which is relative to the rule's directory.
@@ -233,12 +282,11 @@ pub fn reaching_other_routes(rules: &[Rule]) -> Vec<usize> {
     }
     let order = Order::new(rules);
     let reaches = |restriction: &Restriction| {
-        let mut routes =
-            rules.iter().enumerate().filter(|(at, rule)| *at != restriction.position && serves(rule));
-        routes.any(|(at, rule)| {
+        order.serving.iter().filter(|at| **at != restriction.position).any(|&at| {
+            let rule = &rules[at];
             let takes_requests = at < restriction.position
                 && order.overlap(at, restriction.position)
-                && restriction.exceptions[at] != Exception::Always;
+                && restriction.exceptions.of(at) != Exception::Always;
             let changes_target = rule.rewrite.is_some() || rule.has_directory();
             takes_requests || (changes_target && restriction.scope != Scope::AllTargets)
         })

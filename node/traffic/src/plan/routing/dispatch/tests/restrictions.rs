@@ -179,3 +179,22 @@ fn the_explanation_names_the_rule_that_restricts_a_file() {
     let rules: Vec<_> = found.restrictions.iter().map(|it| (it.number, it.file.as_deref())).collect();
     assert_eq!((found.rule, rules), (Some(2), vec![(1, Some("/srv/a/index.html"))]));
 }
+
+#[test]
+fn ten_thousand_rules_keep_their_order_and_their_restrictions() {
+    let mut rules = vec!["path = '/en', rewrite = '/'".to_owned()];
+    for number in 0..3333 {
+        rules.push(format!("path_is = '/old/{number}', redirect = '/new/{number}'"));
+        rules.push(format!("path = '/gone/{number}', respond = 410"));
+        rules.push(format!("path = '/app/{number}', service = 'api'"));
+    }
+    assert_eq!(rules.len(), cygnet_config::RULES_MAX);
+    with_rules(&rules.iter().map(String::as_str).collect::<Vec<_>>()).expect(&[
+        ("GET /old/3332", "301 /new/3332"),
+        ("GET /old/33/a", "www.test"),
+        ("GET /GONE/3332/a", "410"),
+        ("GET /gone/33320", "www.test"),
+        ("GET /en/gone/%37", "410"),
+        ("GET /app/7/a", "api"),
+    ]);
+}
