@@ -182,3 +182,22 @@ fn a_hung_mount_costs_only_its_root_and_blocks_no_apply_status_or_stop() -> Resu
         Ok(())
     })
 }
+
+#[test]
+fn a_mount_that_hangs_below_a_cached_root_costs_no_other_root() -> Result<()> {
+    enter::lab(|| {
+        let _node = start()?;
+        let below = format!("{FILES}/mounted/below");
+        fs::create_dir(&below)?;
+        fs::write(format!("{below}/file"), "cached")?;
+        // After the first ones, the workers open these files themselves.
+        (0..20).try_for_each(|_| expect("/mounted/below/file", 0, 200))?;
+
+        let _daemon = hang(&below)?;
+        let waiting = (0..20).map(|_| send("/mounted/below/file", 0, 0)).collect::<Result<Vec<_>>>()?;
+        holds_for(Duration::from_secs(1), "other requests pass", || other_requests_pass().map(|()| true))?;
+        let statuses = waiting.into_iter().map(status).collect::<Result<Vec<_>>>()?;
+        ensure!(statuses == [503; 20], "{statuses:?}");
+        Ok(())
+    })
+}

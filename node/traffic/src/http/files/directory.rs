@@ -14,7 +14,7 @@ use regex::bytes::Regex;
 
 use super::script_list::{PathInfo, Script, ScriptList};
 use super::scripts::Sources;
-use super::{PRECOMPRESSED, Precompressed, media_types};
+use super::{KnownMount, PRECOMPRESSED, Precompressed, media_types};
 use crate::http::rules::path::{Reading, is_plain};
 use crate::http::{compression, lines};
 
@@ -43,6 +43,7 @@ pub struct Directory {
     pub link_targets: Vec<PathBuf>,
     /// The rule's `path_regex`, if `try_files` uses its groups.
     patterns: Vec<Regex>,
+    pub mount: KnownMount,
 }
 
 /// The files that a request is for.
@@ -55,7 +56,7 @@ pub struct Wanted {
     pub(super) requested: Vec<u8>,
     /// The first one that exists is served, or runs.
     pub candidates: Vec<Candidate>,
-    /// Whether the client accepts each of [`PRECOMPRESSED`].
+    /// Whether the client accepts each of [`PRECOMPRESSED`] that the rule sends.
     pub accepts: [bool; 2],
     /// The directories whose restrictions hold for a file if it lies in them, however they are spelled.
     pub other_roots: Option<Arc<[PathBuf]>>,
@@ -170,6 +171,7 @@ impl Directory {
             has_servers,
             link_targets: rule.link_targets.clone(),
             patterns: patterns.flat_map(|pattern| compile_regex(pattern, rule.ignore_case)).collect(),
+            mount: KnownMount::default(),
         })
     }
 
@@ -203,13 +205,15 @@ impl Directory {
         }
         candidates.extend(self.fallback_script(path));
         candidates.retain(|candidate| candidate.usage != Usage::Send || !self.is_source(&candidate.path));
-        candidates.dedup();
+        candidates.dedup_by(|one, other| one.path.as_os_str() == other.path.as_os_str() && one == other);
         Wanted {
             directory: Arc::clone(self),
             path: decoded.and_then(|path| self.relative(&path)),
             requested: if self.runs_scripts() { percent_decode(path).collect() } else { Vec::new() },
             candidates,
-            accepts: PRECOMPRESSED.map(|stored| compression::accepts(fields, stored.coding)),
+            accepts: std::array::from_fn(|at| {
+                self.stores[at] && compression::accepts(fields, PRECOMPRESSED[at].coding)
+            }),
             other_roots: None,
         }
     }
@@ -387,8 +391,11 @@ fn decode(path: &[u8]) -> Option<Cow<'_, [u8]>> {
 
 /// `None` for a hidden file.
 fn relative(path: &[u8], dot_files: &[String]) -> Option<PathBuf> {
-    let segments = path.split(|byte| *byte == b'/').filter(|segment| !segment.is_empty());
-    segments.map(|segment| is_public(segment, dot_files).then(|| OsStr::from_bytes(segment))).collect()
+    let mut file = PathBuf::with_capacity(path.len());
+    for segment in path.split(|byte| *byte == b'/').filter(|segment| !segment.is_empty()) {
+        file.push(is_public(segment, dot_files).then(|| OsStr::from_bytes(segment))?);
+    }
+    Some(file)
 }
 
 /// Whether a rule with these `dot_files` can serve a file or directory of this name.

@@ -3,10 +3,20 @@
 /// Browsers look for the declaration of a charset in this many bytes.
 const DECLARATION_BYTES_MAX: usize = 1024;
 
-/// The type for an extension in lower case. `mime_guess` lacks the listed ones, or has obsolete types for them.
+/// The type for an extension in lower case.
 #[must_use]
 pub fn of_extension(extension: &str) -> Option<&'static str> {
     Some(match extension {
+        // Most requests are for these, and the search of `mime_guess` would be their largest cost in this program.
+        "css" => "text/css",
+        "html" => "text/html",
+        "jpg" => "image/jpeg",
+        "js" => "text/javascript",
+        "png" => "image/png",
+        "svg" => "image/svg+xml",
+        "webp" => "image/webp",
+        "woff2" => "font/woff2",
+        // It lacks these, or has obsolete types for them.
         "cjs" | "mjs" => "text/javascript",
         "deb" => "application/vnd.debian.binary-package",
         "diff" | "patch" => "text/plain",

@@ -4,6 +4,7 @@ mod directory;
 mod downloads;
 pub mod listing;
 pub mod media_types;
+mod mount;
 mod response;
 mod script_list;
 pub mod scripts;
@@ -12,6 +13,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 
 pub use directory::{Candidate, Directory, Role, Usage, Wanted, is_public};
 pub use downloads::{Download, Downloads};
+pub use mount::{KnownMount, Medium, Mount};
 pub use response::{Representation, Selected};
 pub use script_list::{PathInfo, Script};
 

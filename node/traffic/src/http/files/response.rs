@@ -42,11 +42,14 @@ impl Representation {
     pub fn respond(&self, head: &[u8], now: u32, out: &mut Vec<u8>) -> Selected {
         // Unlike the inode, time and size are the same on all nodes.
         let extension = self.stored.map_or("", |stored| stored.extension);
-        let checksum = self.checksum.map(|sum| format!("-{sum:x}")).unwrap_or_default();
-        let tag = format!("\"{:x}-{:x}{checksum}{extension}\"", self.modified, self.length);
-        let selected = self.select(head, tag.as_bytes());
-        let Selected { status, bytes } = &selected;
+        let mut tag = Vec::with_capacity(48);
         // Writing to memory cannot fail.
+        let _ = match self.checksum {
+            Some(sum) => write!(tag, "\"{:x}-{:x}-{sum:x}{extension}\"", self.modified, self.length),
+            None => write!(tag, "\"{:x}-{:x}{extension}\"", self.modified, self.length),
+        };
+        let selected = self.select(head, &tag);
+        let Selected { status, bytes } = &selected;
         let _ = match status {
             206 => write!(out, "Content-Range: bytes {}-{}/{}\r\n", bytes.start, bytes.end - 1, self.length),
             416 => write!(out, "Content-Range: bytes */{}\r\n", self.length),
@@ -62,7 +65,7 @@ impl Representation {
             }
         }
         if *status < 400 {
-            lines::append(b"ETag", tag.as_bytes(), out);
+            lines::append(b"ETag", &tag, out);
         }
         if self.has_variants {
             out.extend_from_slice(b"Vary: Accept-Encoding\r\n");

@@ -37,7 +37,7 @@ use crate::clients::ClientTable;
 use crate::failures::{Failure, FailureFilter};
 use crate::log::{Log, Queue, WriterContext};
 use crate::plan::{Admitted, ListenAt, Plan, ServerState, ServicePlan};
-use crate::proxy::disk::DirectoryId;
+use crate::proxy::disk::StateDir;
 use crate::proxy::disk::spool::SpoolSpace;
 use crate::proxy::dsr;
 use crate::proxy::event_loop::command::{COMMANDS_QUEUED, Command};
@@ -168,7 +168,7 @@ impl Workers {
             quic: Arc::new(QuicShared::new(&settings.quic)?),
             body_budget: Arc::new(BodyBudget::new(settings.body_memory)),
             response_budget: Arc::new(ResponseBudget::new(settings.response_memory)),
-            state_dir: settings.state_dir.as_deref().map(DirectoryId::at).transpose()?,
+            state_dir: settings.state_dir.as_deref().map(StateDir::at).transpose()?.unwrap_or_default(),
             spool: Arc::clone(&spool),
         };
         let (pending, accepts) = (

@@ -6,23 +6,44 @@ use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use rustix::fs::{Mode, OFlags, Stat, fstat, open, openat, stat};
 use rustix::io::Errno;
 
-const FLAGS: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+pub(super) const FLAGS: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
 /// The device and inode of a directory.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DirectoryId(u64, u64);
 
 impl DirectoryId {
-    pub(crate) fn at(path: &Path) -> io::Result<Self> {
-        Ok(Self::of(&stat(path)?))
+    pub(super) fn new(device: u64, inode: u64) -> Self {
+        Self(device, inode)
     }
 
     pub(crate) fn of(status: &Stat) -> Self {
         Self(status.st_dev, status.st_ino)
+    }
+}
+
+/// The node's state directory and then each of its ancestors, if it has one. No root may reveal its keys.
+#[derive(Clone, Default)]
+pub(crate) struct StateDir(Arc<[DirectoryId]>);
+
+impl StateDir {
+    pub(crate) fn at(path: &Path) -> io::Result<Self> {
+        let real = fs::canonicalize(path)?;
+        real.ancestors().map(|it| Ok(DirectoryId::of(&stat(it)?))).collect::<io::Result<_>>().map(Self)
+    }
+
+    pub(crate) fn id(&self) -> Option<DirectoryId> {
+        self.0.first().copied()
+    }
+
+    /// Whether it is this directory, or below it.
+    pub(super) fn lies_in(&self, directory: DirectoryId) -> bool {
+        self.0.contains(&directory)
     }
 }
 

@@ -1,16 +1,16 @@
 //! Reads a part of a file block by block, or pipe by pipe, without blocking the worker.
 
-use std::io::{self, IoSliceMut};
+use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustix::io::{ReadWriteFlags, preadv2};
-
+use super::cached;
 use super::jobs::{Disk, Task};
 use super::open_file::OpenFile;
 use super::splicer::Splicer;
+use crate::http::files::Medium;
 use crate::proxy::io::reactor::Token;
 use crate::proxy::io::slots::Key;
 use crate::proxy::io::splice::{FilledPipe, PipePool};
@@ -23,6 +23,9 @@ const CROWDED_BLOCK: usize = 16 * 1024;
 
 /// A shorter rest is copied, which costs less than the detour through another thread.
 const SPLICE_MIN: u64 = 2 * BLOCK as u64;
+
+/// Up to this length, it costs less to prove that a part is cached than to have another thread splice it.
+const PROOF_MAX: usize = 256 * 1024;
 
 /// Its owner calls [`Reader::close`].
 pub(crate) struct Reader {
@@ -107,18 +110,50 @@ impl Reader {
     }
 
     /// Fills a pipe with the next part. Once it was written, [`Self::take_sent`] has to precede any other call.
-    pub(crate) fn splice(&mut self, exchange: Key, pipes: &mut PipePool, disk: &mut Disk) -> Spliced {
+    /// `scratch` is overwritten.
+    pub(crate) fn splice(
+        &mut self,
+        exchange: Key,
+        scratch: &mut [u8],
+        pipes: &mut PipePool,
+        disk: &mut Disk,
+    ) -> Spliced {
         if let Some(filled) = self.splicer.take() {
             return Spliced::Filled(filled);
         }
-        let length = self.rest.end - self.rest.start;
-        let is_worthwhile = length >= SPLICE_MIN || self.splicer.has_slow_receiver();
-        if is_worthwhile && !self.is_waiting() && !self.splicer.has_failed {
-            let Some(pipe) = pipes.acquire() else { return Spliced::Unavailable(CROWDED_BLOCK) };
-            let part = (Arc::clone(&self.open), self.rest.start, length.try_into().unwrap_or(usize::MAX));
-            self.splicer.start(pipe, part, &self.directory, exchange, disk);
+        if !self.is_waiting() && !self.splicer.has_failed {
+            let length = self.splicer.next_length(self.left());
+            let is_cached = self.is_cached(length, scratch);
+            if is_cached || self.left() >= SPLICE_MIN || self.splicer.has_slow_receiver() {
+                let Some(pipe) = pipes.acquire() else { return Spliced::Unavailable(CROWDED_BLOCK) };
+                let offset = self.rest.start;
+                if is_cached {
+                    let filled = self.splicer.lend(pipe.fill_from_file(&self.open.file, offset, length));
+                    return filled.map_or(Spliced::Unavailable(BLOCK), Spliced::Filled);
+                }
+                self.splicer.start(
+                    pipe,
+                    (Arc::clone(&self.open), offset, length),
+                    &self.directory,
+                    exchange,
+                    disk,
+                );
+            }
         }
         if self.splicer.is_waiting() { Spliced::Waiting } else { Spliced::Unavailable(BLOCK) }
+    }
+
+    /// Whether the next bytes can be spliced without blocking. Only a read proves that: `cachestat` also counts the pages
+    /// that a hanging disk has not filled yet, and is refused for the files of other users.
+    fn is_cached(&self, length: usize, scratch: &mut [u8]) -> bool {
+        match self.open.medium {
+            Medium::Other => false,
+            Medium::Memory => true,
+            Medium::Disk | Medium::DiskWithAtime => {
+                length <= PROOF_MAX.min(scratch.len())
+                    && self.read_cached(&mut scratch[..length]) == Some(length)
+            }
+        }
     }
 
     /// Advances by the bytes of the last pipe that were sent, and returns their number.
@@ -130,14 +165,13 @@ impl Reader {
 
     pub(crate) fn close(self, disk: &mut Disk) {
         self.splicer.close(&self.directory, disk);
-        disk.discard(&self.directory, self.open);
+        if self.open.may_block_on_close() {
+            disk.discard(&self.directory, self.open);
+        }
     }
 
-    /// Reads from the page cache. File systems that cannot do so without blocking, such as NFS and FUSE, refuse.
     fn read_cached(&self, buffer: &mut [u8]) -> Option<usize> {
-        let read =
-            preadv2(&self.open.file, &mut [IoSliceMut::new(buffer)], self.rest.start, ReadWriteFlags::NOWAIT);
-        read.ok().filter(|count| *count > 0)
+        cached::read(&self.open.file, self.open.medium, buffer, self.rest.start).filter(|count| *count > 0)
     }
 
     fn start_read(&mut self, length: usize, waiter: Token, disk: &mut Disk) {

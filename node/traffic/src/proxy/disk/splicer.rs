@@ -34,6 +34,11 @@ impl Splicer {
         self.length_max.is_some()
     }
 
+    /// How much of the file's `rest` the next pipe should get.
+    pub(super) fn next_length(&self, rest: u64) -> usize {
+        usize::try_from(rest).unwrap_or(usize::MAX).min(self.length_max.unwrap_or(usize::MAX))
+    }
+
     pub(super) fn start(
         &mut self,
         pipe: Pipe,
@@ -42,7 +47,6 @@ impl Splicer {
         exchange: Key,
         disk: &mut Disk,
     ) {
-        let length = self.length_max.map_or(length, |most| most.min(length));
         self.task = Some(disk.run(directory, Token::Exchange(exchange), move || {
             pipe.fill_from_file(&open.file, offset, length)
         }));
@@ -51,7 +55,13 @@ impl Splicer {
     /// The pipe, once it is filled.
     pub(super) fn take(&mut self) -> Option<FilledPipe> {
         let filled = self.task.as_ref()?.take()?;
-        (self.task, self.has_failed) = (None, filled.is_none());
+        self.task = None;
+        self.lend(filled)
+    }
+
+    /// Hands out a pipe that has been filled, or records that this has failed.
+    pub(super) fn lend(&mut self, filled: Option<FilledPipe>) -> Option<FilledPipe> {
+        self.has_failed = filled.is_none();
         let (filled, unsent) = (filled?, Arc::<AtomicUsize>::default());
         self.lent = Some((filled.length(), Arc::clone(&unsent)));
         Some(filled.report_unsent(unsent))

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::jobs::Disk;
 use super::open_file::OpenFile;
 use super::reader::Reader;
+use crate::http::files::Medium;
 use crate::proxy::limits::capacity::DescriptorPermit;
 
 /// The free space that is left to the node's state, or a quarter of a smaller disk.
@@ -111,7 +112,7 @@ impl Drop for Share {
 
 impl Spool {
     pub(crate) fn create(space: Arc<SpoolSpace>, permit: DescriptorPermit) -> io::Result<Self> {
-        let open = Arc::new(OpenFile::new(tempfile::tempfile_in(&space.directory)?, permit));
+        let open = Arc::new(OpenFile::new(tempfile::tempfile_in(&space.directory)?, Medium::Other, permit));
         Ok(Self { open, share: Share { space, bytes: 0 } })
     }
 

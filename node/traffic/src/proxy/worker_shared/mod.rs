@@ -19,7 +19,7 @@ use self::quic::QuicShared;
 
 use crate::clients::ClientTable;
 use crate::failures::Store;
-use crate::proxy::disk::DirectoryId;
+use crate::proxy::disk::StateDir;
 use crate::proxy::disk::spool::SpoolSpace;
 use crate::proxy::limits::body_budget::BodyBudget;
 use crate::proxy::limits::capacity::Capacity;
@@ -86,7 +86,7 @@ pub(crate) struct Storage {
     pub(crate) body_budget: Arc<BodyBudget>,
     pub(crate) response_budget: Arc<ResponseBudget>,
     pub(crate) spool: Arc<SpoolSpace>,
-    pub(crate) state_dir: Option<DirectoryId>,
+    pub(crate) state_dir: StateDir,
     pub(crate) quic: Arc<QuicShared>,
 }
 
@@ -103,7 +103,7 @@ pub(crate) struct WorkerShared {
     pub(crate) body_budget: Arc<BodyBudget>,
     pub(crate) response_budget: Arc<ResponseBudget>,
     pub(crate) spool: Arc<SpoolSpace>,
-    pub(crate) state_dir: Option<DirectoryId>,
+    pub(crate) state_dir: StateDir,
     pub(crate) quic: Arc<QuicShared>,
     pub(crate) bounds: Bounds,
     pub(crate) counters: WorkerCounters,

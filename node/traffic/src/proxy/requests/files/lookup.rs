@@ -1,8 +1,9 @@
-//! Finds and opens the file for a request, within its root and `link_targets`. All calls block on the disk.
+//! Finds and opens the file for a request, within its root and `link_targets`.
 //!
-//! Each name is opened relative to its directory, and never through a link. `openat2` would do that in one call, but
-//! systemd's `RestrictSUIDSGID` forbids it.
+//! The same search runs on a worker with what the kernel has cached, and after a miss on a disk thread. There each name
+//! is opened relative to its directory, and never through a link, which works without `openat2`.
 
+use std::borrow::Cow;
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::fd::OwnedFd;
@@ -15,8 +16,11 @@ use bytes::Bytes;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, fstat, openat, statat};
 use rustix::io::Errno;
 
-use crate::http::files::{Candidate, Directory, Representation, Role, Script, Usage, Wanted, media_types};
-use crate::proxy::disk::{DirectoryId, OpenDirectory};
+use crate::http::files::{
+    Candidate, Directory, Medium, Representation, Role, Script, Usage, Wanted, media_types,
+};
+use crate::proxy::disk::cached::{self, CachedRoot};
+use crate::proxy::disk::{DirectoryId, OpenDirectory, StateDir};
 
 /// How long a response that has begun waits for the disk.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -75,7 +79,7 @@ impl Place {
 
 pub(super) enum Content {
     Small(Bytes),
-    Large(File),
+    Large(File, Medium),
 }
 
 pub(super) enum FileFailure {
@@ -87,13 +91,38 @@ pub(super) fn no_response() -> FileFailure {
     FileFailure::Root(io::Error::other("the disk does not respond"))
 }
 
+/// Blocks on the disk.
 pub(super) fn find(
     root: &Path,
     opened: &mut Option<OpenDirectory>,
     wanted: &Wanted,
-    state_dir: Option<DirectoryId>,
+    state_dir: &StateDir,
 ) -> Result<Option<Entry>, FileFailure> {
-    Root::open(root, opened, wanted, state_dir)?.find(wanted).map_err(FileFailure::File)
+    let is_first_of_batch = opened.is_none();
+    let found = Root::open(root, opened, wanted, state_dir.id())?.find(wanted).map_err(FileFailure::File);
+    let mount = &wanted.directory.mount;
+    if let Some(opened) = opened.as_ref().filter(|_| is_first_of_batch || mount.get().is_none()) {
+        mount.set(cached::learn(root, opened, mount.get(), state_dir).ok());
+    }
+    found
+}
+
+/// The result of a lookup that never blocks.
+pub(super) enum Cached {
+    Hit(Option<Entry>),
+    Miss,
+}
+
+/// `now` is in seconds since 1970.
+pub(super) fn find_cached(path: &Path, wanted: &Wanted, state_dir: &StateDir, now: u32) -> Cached {
+    let mount = wanted.directory.mount.get();
+    let Some(cached) = mount.and_then(|mount| CachedRoot::enter(path, mount, state_dir, now)) else {
+        return Cached::Miss;
+    };
+    match (Root { path, access: Access::Cached(&cached), link_targets: &[], state_dir: None }).find(wanted) {
+        Ok(entry) if !cached.has_missed() && (entry.is_some() || cached.exists()) => Cached::Hit(entry),
+        _ => Cached::Miss,
+    }
 }
 
 pub(super) struct Opened {
@@ -107,9 +136,15 @@ pub(super) struct Opened {
 
 pub(super) struct Root<'a> {
     path: &'a Path,
-    directory: &'a OpenDirectory,
+    access: Access<'a>,
     link_targets: &'a [PathBuf],
     state_dir: Option<DirectoryId>,
+}
+
+#[derive(Clone, Copy)]
+enum Access<'a> {
+    Blocking(&'a OpenDirectory),
+    Cached(&'a CachedRoot<'a>),
 }
 
 impl<'a> Root<'a> {
@@ -125,7 +160,12 @@ impl<'a> Root<'a> {
             Some(directory) => directory,
             None => opened.insert(OpenDirectory::at(path).map_err(|error| FileFailure::Root(error.into()))?),
         };
-        Ok(Self { path, directory, link_targets: &wanted.directory.link_targets, state_dir })
+        Ok(Self {
+            path,
+            access: Access::Blocking(directory),
+            link_targets: &wanted.directory.link_targets,
+            state_dir,
+        })
     }
 
     fn find(&self, wanted: &Wanted) -> io::Result<Option<Entry>> {
@@ -149,6 +189,9 @@ impl<'a> Root<'a> {
         let Some(Opened { file, resolved, .. }) = self.open_any(path, READ | OFlags::DIRECTORY)? else {
             return Ok(None);
         };
+        if let Access::Cached(root) = self.access {
+            return Err(root.miss());
+        }
         if self.state_dir == Some(DirectoryId::of(&fstat(&file)?)) {
             return Ok(None);
         }
@@ -171,9 +214,9 @@ impl<'a> Root<'a> {
         };
         // PHP caches a script by its path, so it would miss a link that a deployment has switched.
         let root =
-            directory.fastcgi.root.as_deref().map_or_else(|| self.directory.real_path(self.path), Ok)?;
+            directory.fastcgi.root.as_ref().map_or_else(|| self.real_path(), |root| Ok(root.into()))?;
         let other_names = self.other_names(&candidate.path, resolved, wanted)?;
-        Ok(Some(match candidate.script(root) {
+        Ok(Some(match candidate.script(&root) {
             Some(script) => {
                 let is_among_files = script.is_fallback
                     && wanted.entry_beside(&script.path).is_some_and(|entry| self.has(&entry));
@@ -186,8 +229,38 @@ impl<'a> Root<'a> {
 
     /// Whether anything has this name. In doubt, it does.
     fn has(&self, path: &Path) -> bool {
-        let status = statat(&self.directory.fd, path, AtFlags::SYMLINK_NOFOLLOW);
-        !matches!(status, Err(Errno::NOENT | Errno::NAMETOOLONG))
+        match self.access {
+            Access::Blocking(root) => {
+                let status = statat(&root.fd, path, AtFlags::SYMLINK_NOFOLLOW);
+                !matches!(status, Err(Errno::NOENT | Errno::NAMETOOLONG))
+            }
+            Access::Cached(root) => !matches!(root.open(path, LOCATE), Ok(None)),
+        }
+    }
+
+    /// The root's path without links.
+    fn real_path(&self) -> io::Result<Cow<'a, Path>> {
+        match self.access {
+            Access::Blocking(root) => root.real_path(self.path).map(Cow::Borrowed),
+            Access::Cached(root) => root.real_path().map(Cow::Owned),
+        }
+    }
+
+    fn canonicalize(&self, directory: &Path) -> io::Result<PathBuf> {
+        match self.access {
+            Access::Blocking(_) => fs::canonicalize(directory),
+            Access::Cached(root) => root.canonicalize(directory),
+        }
+    }
+
+    /// Reads all of a small file, or as much of a large one.
+    fn read_start(&self, file: &File, metadata: &Metadata) -> io::Result<Bytes> {
+        let mut bytes = vec![0; metadata.len().min(SMALL_MAX) as usize];
+        match self.access {
+            Access::Blocking(_) => file.read_exact_at(&mut bytes, 0)?,
+            Access::Cached(root) => root.read_exact(file, &mut bytes)?,
+        }
+        Ok(bytes.into())
     }
 
     /// The names that the file at `path` also has: [`Opened::resolved`], and those in the directories of other rules.
@@ -204,8 +277,8 @@ impl<'a> Root<'a> {
         let other_roots = wanted.other_roots.as_deref().unwrap_or_default();
         for other in other_roots.iter().filter(|other| *other != self.path) {
             // A rule whose directory cannot be reached publishes nothing.
-            let Ok(real_other) = fs::canonicalize(other) else { continue };
-            let real = self.directory.real_path(self.path)?.join(without_links);
+            let Ok(real_other) = self.canonicalize(other) else { continue };
+            let real = self.real_path()?.join(without_links);
             let name = real.strip_prefix(real_other).ok().map(|below| other.join(below));
             names.extend(name.filter(|name| *name != self.path.join(without_links)));
         }
@@ -240,7 +313,7 @@ impl<'a> Root<'a> {
         };
         let mut start = None;
         if media_types::lacks_charset(&representation.media_type) {
-            let bytes = start.insert(read_start(&file, &metadata)?);
+            let bytes = start.insert(self.read_start(&file, &metadata)?);
             representation.is_utf8 = media_types::is_utf8(&representation.media_type, bytes, metadata.len());
             if representation.media_type == "text/html" {
                 let mut checksum = flate2::Crc::new();
@@ -251,7 +324,10 @@ impl<'a> Root<'a> {
         let mut copy_names = Vec::new();
         for (coding, is_accepted) in wanted.codings() {
             let copy = path.with_added_extension(coding.extension);
-            if resolved.is_none() && lacks(parent.as_ref().unwrap_or(self.directory), &copy) {
+            if let Access::Blocking(root) = self.access
+                && resolved.is_none()
+                && lacks(parent.as_ref().unwrap_or(root), &copy)
+            {
                 continue;
             }
             // An older sibling has the content from before an edit.
@@ -273,10 +349,11 @@ impl<'a> Root<'a> {
         }
         representation.length = metadata.len();
         representation.modified = u32::try_from(metadata.mtime()).unwrap_or(0);
+        let medium = if let Access::Cached(root) = self.access { root.medium } else { Medium::Other };
         let content = match start {
-            _ if metadata.len() > SMALL_MAX => Content::Large(file),
+            _ if metadata.len() > SMALL_MAX => Content::Large(file, medium),
             Some(bytes) => Content::Small(bytes),
-            None => Content::Small(read_start(&file, &metadata)?),
+            None => Content::Small(self.read_start(&file, &metadata)?),
         };
         let mut names = self.other_names(path, resolved, wanted)?;
         names.push(path.clone());
@@ -289,9 +366,21 @@ impl<'a> Root<'a> {
     }
 
     pub(super) fn open_any(&self, path: &Path, flags: OFlags) -> io::Result<Option<Opened>> {
-        let opened = match self.open_without_links(self.directory, path, flags) {
+        let root = match self.access {
+            Access::Blocking(root) => root,
+            Access::Cached(root) => {
+                let opened = root.open(path, flags)?;
+                return Ok(opened.map(|(file, metadata)| Opened {
+                    file,
+                    metadata,
+                    resolved: None,
+                    parent: None,
+                }));
+            }
+        };
+        let opened = match self.open_without_links(root, path, flags) {
             Err(Errno::LOOP | Errno::NOTDIR) => {
-                self.open_resolved(path, flags).map(|(fd, real)| (fd, None, Some(real)))
+                self.open_resolved(root, path, flags).map(|(fd, real)| (fd, None, Some(real)))
             }
             opened => opened.map(|(fd, parent)| (fd, parent, None)),
         };
@@ -311,14 +400,19 @@ impl<'a> Root<'a> {
     }
 
     /// The resolved path is opened without links too, in case one has changed meanwhile.
-    fn open_resolved(&self, path: &Path, flags: OFlags) -> Result<(OwnedFd, PathBuf), Errno> {
+    fn open_resolved(
+        &self,
+        directory: &OpenDirectory,
+        path: &Path,
+        flags: OFlags,
+    ) -> Result<(OwnedFd, PathBuf), Errno> {
         let resolve = |path: &Path| {
             fs::canonicalize(path).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
         };
         let root = resolve(self.path)?;
         let file = resolve(&root.join(path))?;
         if let Ok(below) = file.strip_prefix(&root) {
-            return Ok((self.open_without_links(self.directory, below, flags)?.0, below.to_owned()));
+            return Ok((self.open_without_links(directory, below, flags)?.0, below.to_owned()));
         }
         for target in self.link_targets.iter().filter_map(|target| fs::canonicalize(target).ok()) {
             if let Ok(below) = file.strip_prefix(&target) {
@@ -362,11 +456,4 @@ impl<'a> Root<'a> {
 fn lacks(parent: &OpenDirectory, path: &Path) -> bool {
     let status = |name| statat(&parent.fd, name, AtFlags::SYMLINK_NOFOLLOW);
     path.file_name().is_some_and(|name| matches!(status(name), Err(Errno::NOENT)))
-}
-
-/// Reads all of a small file, or as much of a large one.
-fn read_start(file: &File, metadata: &Metadata) -> io::Result<Bytes> {
-    let mut bytes = vec![0; metadata.len().min(SMALL_MAX) as usize];
-    file.read_exact_at(&mut bytes, 0)?;
-    Ok(bytes.into())
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::listing::Listing;
-use self::lookup::{Content, Entry, FileFailure, Found, FoundDirectory, READ_TIMEOUT, no_response};
+use self::lookup::{Cached, Content, Entry, FileFailure, Found, FoundDirectory, READ_TIMEOUT, no_response};
 use self::scan::Scan;
 use super::client::ClientFacts;
 use super::own_response::OwnResponse;
@@ -22,7 +22,7 @@ use crate::http::Fault;
 use crate::http::files::{Script, Selected, Wanted, directory_redirect};
 use crate::http::rules::FileRequest;
 use crate::outcome::Outcome;
-use crate::proxy::disk::{OpenFile, Reader, STALL_TIMEOUT, Spliced, Task};
+use crate::proxy::disk::{OpenFile, Reader, STALL_TIMEOUT, Spliced, StateDir, Task};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Token;
 use crate::proxy::worker_local::WorkerLocal;
@@ -45,6 +45,8 @@ pub(super) struct Serving {
 }
 
 enum State {
+    /// The kernel's caches had all that the lookup needs.
+    Found(Option<Entry>),
     Opening(Task<Result<Option<Entry>, FileFailure>>),
     /// The directory has taken no job.
     Stalled,
@@ -56,14 +58,18 @@ enum State {
 impl Serving {
     pub(super) fn begin(request: FileRequest, tx: &mut Transaction, local: &mut WorkerLocal) -> Box<Self> {
         let FileRequest { root, wanted, has_servers, permitted } = request;
-        let mut state = State::Stalled;
-        if local.disk.admits(&root, local.now) {
-            let (path, state_dir) = (Arc::clone(&root), local.worker.state_dir);
-            state = State::Opening(local.disk.run_in(&root, Token::Exchange(tx.key), move |opened| {
-                lookup::find(&path, opened, &wanted, state_dir)
-            }));
-            tx.set_timeout(Some(STALL_TIMEOUT), local);
-        }
+        let state =
+            match lookup::find_cached(&root, &wanted, &local.worker.state_dir, local.worker.clock.unix()) {
+                Cached::Hit(entry) => State::Found(entry),
+                Cached::Miss if local.disk.admits(&root, local.now) => {
+                    let (path, state_dir) = (Arc::clone(&root), local.worker.state_dir.clone());
+                    tx.set_timeout(Some(STALL_TIMEOUT), local);
+                    State::Opening(local.disk.run_in(&root, Token::Exchange(tx.key), move |opened| {
+                        lookup::find(&path, opened, &wanted, &state_dir)
+                    }))
+                }
+                Cached::Miss => State::Stalled,
+            };
         Box::new(Self { root, has_servers, permitted, names: Vec::new(), state })
     }
 
@@ -76,39 +82,12 @@ impl Serving {
         local: &mut WorkerLocal,
     ) -> Step {
         let result = match &mut self.state {
+            State::Found(entry) => {
+                let entry = entry.take();
+                self.take_entry(entry, tx, sink, client, buffers, local)
+            }
             State::Opening(task) => match task.take() {
-                Some(Ok(Some(Entry::File(found))))
-                    if !self.permits(found.names.iter().chain(&found.copy_names)) =>
-                {
-                    if let Content::Large(file) = found.content {
-                        local.disk.discard(&self.root, file);
-                    }
-                    refer_to_rules(found.names, found.copy_names, tx)
-                }
-                Some(Ok(Some(Entry::Directory(found)))) if !self.permits(found.place.names().iter()) => {
-                    let names = found.place.names();
-                    local.disk.discard(&self.root, found);
-                    refer_to_rules(names, Vec::new(), tx)
-                }
-                Some(Ok(Some(Entry::Directory(found)))) => {
-                    self.list(found, tx, local).map(|()| self.advance(tx, sink, client, buffers, local))
-                }
-                Some(Ok(Some(Entry::Script(script)))) => {
-                    tx.history.script = Some(script);
-                    Ok(Step::Decide)
-                }
-                Some(Ok(Some(Entry::ScriptDirectory))) => {
-                    self.redirect_to_directory(tx, local);
-                    Ok(self.advance(tx, sink, client, buffers, local))
-                }
-                Some(Ok(Some(Entry::File(found)))) => self
-                    .respond(found, tx, sink, local)
-                    .map(|()| self.advance(tx, sink, client, buffers, local)),
-                // The server expects the file, so this node may lack its copy.
-                Some(Ok(None)) if tx.responder.download.is_some() => {
-                    Err(FileFailure::File(io::Error::new(ErrorKind::NotFound, NOT_FOUND.reason)))
-                }
-                Some(Ok(None)) => Ok(self.lack(NOT_FOUND, By::LocalResponse, Outcome::NotFound, tx)),
+                Some(Ok(entry)) => self.take_entry(entry, tx, sink, client, buffers, local),
                 Some(Err(failure)) => Err(failure),
                 None if tx.signals.has_timed_out => Err(no_response()),
                 None => Ok(Step::Yield(Progress::Pending)),
@@ -124,12 +103,50 @@ impl Serving {
         result.unwrap_or_else(|failure| self.fail(&failure, tx, local))
     }
 
+    /// Continues with the result of the lookup.
+    fn take_entry(
+        &mut self,
+        entry: Option<Entry>,
+        tx: &mut Transaction,
+        sink: &mut impl ResponseSink,
+        client: &impl ClientFacts,
+        buffers: &mut Buffers,
+        local: &mut WorkerLocal,
+    ) -> Result<Step, FileFailure> {
+        match entry {
+            Some(Entry::File(found)) if !self.permits(found.names.iter().chain(&found.copy_names)) => {
+                if let Content::Large(file, _) = found.content {
+                    local.disk.discard(&self.root, file);
+                }
+                return refer_to_rules(found.names, found.copy_names, tx);
+            }
+            Some(Entry::Directory(found)) if !self.permits(found.place.names().iter()) => {
+                let names = found.place.names();
+                local.disk.discard(&self.root, found);
+                return refer_to_rules(names, Vec::new(), tx);
+            }
+            Some(Entry::Script(script)) => {
+                tx.history.script = Some(script);
+                return Ok(Step::Decide);
+            }
+            // The server expects the file, so this node may lack its copy.
+            None if tx.responder.download.is_some() => {
+                return Err(FileFailure::File(io::Error::new(ErrorKind::NotFound, NOT_FOUND.reason)));
+            }
+            None => return Ok(self.lack(NOT_FOUND, By::LocalResponse, Outcome::NotFound, tx)),
+            Some(Entry::Directory(found)) => self.list(found, tx, local)?,
+            Some(Entry::ScriptDirectory) => self.redirect_to_directory(tx, local),
+            Some(Entry::File(found)) => self.respond(found, tx, sink, local)?,
+        }
+        Ok(self.advance(tx, sink, client, buffers, local))
+    }
+
     pub(super) fn close(self, local: &mut WorkerLocal) {
         match self.state {
             State::Opening(task) => local.disk.cancel(&self.root, task),
             State::FromDisk(reader) => reader.close(&mut local.disk),
             State::Listing(listing) => listing.close(local),
-            State::Stalled | State::FromMemory(_) => {}
+            State::Found(_) | State::Stalled | State::FromMemory(_) => {}
         }
     }
 
@@ -138,7 +155,7 @@ impl Serving {
         match &self.state {
             State::FromMemory(response) => response.length,
             State::Listing(listing) => listing.memory(),
-            State::Opening(_) | State::Stalled | State::FromDisk(_) => 0,
+            State::Found(_) | State::Opening(_) | State::Stalled | State::FromDisk(_) => 0,
         }
     }
 
@@ -209,7 +226,7 @@ impl Serving {
             Content::Small(all) => {
                 State::FromMemory(OwnResponse::new(all.slice(bytes.start as usize..bytes.end as usize), ""))
             }
-            Content::Large(file) => {
+            Content::Large(file, medium) => {
                 let Some(permit) = local.worker.capacity.acquire_descriptor() else {
                     local.disk.discard(&self.root, file);
                     return Err(FileFailure::File(rustix::io::Errno::MFILE.into()));
@@ -221,7 +238,7 @@ impl Serving {
                 };
                 State::FromDisk(Reader::new(
                     Arc::clone(&self.root),
-                    Arc::new(OpenFile::new(file, permit)),
+                    Arc::new(OpenFile::new(file, medium, permit)),
                     body,
                 ))
             }
@@ -292,7 +309,7 @@ fn send_block(
             return Ok(Step::Yield(Progress::Pending));
         }
         if let Some(pipe) = sink.pipe() {
-            match reader.splice(tx.key, &mut local.pipes, &mut local.disk) {
+            match reader.splice(tx.key, &mut buffers.plain, &mut local.pipes, &mut local.disk) {
                 Spliced::Filled(filled) => {
                     *pipe = Some(filled);
                     return Ok(Step::Yield(Progress::Again));
@@ -337,7 +354,7 @@ pub(crate) enum Finding {
 
 /// Looks a request up without responding to it. Blocks on the disk.
 pub(crate) fn find_file(root: &Path, wanted: &Wanted) -> io::Result<Finding> {
-    match lookup::find(root, &mut None, wanted, None) {
+    match lookup::find(root, &mut None, wanted, &StateDir::default()) {
         Ok(None) => Ok(Finding::Nothing),
         Ok(Some(Entry::File(_) | Entry::Directory(_) | Entry::ScriptDirectory)) => Ok(Finding::Response),
         Ok(Some(Entry::Script(found))) => Ok(Finding::Script(found.1)),

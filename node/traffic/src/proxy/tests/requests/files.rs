@@ -10,7 +10,11 @@ use super::*;
 const LENGTH: usize = 12_000_000;
 
 fn site() -> (Stand, tempfile::TempDir, String) {
-    let (mut stand, folder) = (Stand::with_workers(1, &[], None), tempfile::tempdir().unwrap());
+    site_in(tempfile::tempdir().unwrap())
+}
+
+fn site_in(folder: tempfile::TempDir) -> (Stand, tempfile::TempDir, String) {
+    let mut stand = Stand::with_workers(1, &[], None);
     let content: String = (0..LENGTH / 1000).map(|number| format!("{number:1000}")).collect();
     std::fs::write(folder.path().join("big.bin"), &content).unwrap();
     let (listen, root) = (stand.listen, folder.path());
@@ -69,4 +73,16 @@ fn a_file_that_shrinks_resets_its_client() {
         ["got an incomplete response", "has become shorter"].map(|text| stand.events_with(text)),
         [1, 1]
     );
+}
+
+#[test]
+fn parts_that_the_worker_reads_itself_arrive_whole_from_a_disk_and_from_memory() {
+    for folder in [tempfile::tempdir(), tempfile::tempdir_in("/dev/shm")] {
+        let (stand, _folder, content) = site_in(folder.unwrap());
+        let mut client = slow_client(&stand, "");
+        for last in [0, 40_000, 100_000, 262_144, 262_145, LENGTH - 1] {
+            client.send(&get(&format!("Range: bytes={}-{last}\r\n", last.min(1))));
+            assert!(client.message().body == content[last.min(1)..=last], "{last}");
+        }
+    }
 }
