@@ -58,12 +58,12 @@ impl BodyDecoder {
         self.body == Body::UntilClose
     }
 
-    pub(super) fn known_rest(&self) -> Option<u64> {
+    pub(crate) fn known_rest(&self) -> Option<u64> {
         if let Body::Length(rest) = self.body { Some(rest) } else { None }
     }
 
     /// Returns whether the body is complete.
-    pub(super) fn skip(&mut self, count: u64) -> bool {
+    pub(crate) fn skip(&mut self, count: u64) -> bool {
         self.body.passed(count) == Next::End
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A worker has few pipes. A direction of a relay borrows one after several reads in a row that nearly filled the buffer
 //! (tcp/relay/half.rs), and gives it back when it carries little or was idle for a tick. A direction that gets none
-//! goes on copying. An HTTP response borrows one only for a single read and write, from a server or from a file.
+//! goes on copying. An HTTP body borrows one only for a single read and write, from a socket or from a file.
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -20,6 +20,8 @@ const TOTAL_BYTES: usize = 64 << 20;
 /// The pipes that few workers divide among themselves. The reserve of descriptors has two for each.
 const PIPES_RESERVED: usize = 64;
 const PIPES_PER_WORKER: usize = 8;
+/// A shorter rest of a message's body is copied, which takes fewer system calls.
+pub(crate) const SPLICE_MIN: u64 = 16 * 1024;
 const FLAGS: SpliceFlags = SpliceFlags::MOVE.union(SpliceFlags::NONBLOCK);
 
 /// The number and size of one worker's pipes.

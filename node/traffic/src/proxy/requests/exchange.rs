@@ -170,6 +170,10 @@ impl Exchange {
         self.forwarding.unsent(&self.tx) + unwritten
     }
 
+    pub(super) fn takes_spliced(&mut self) -> bool {
+        matches!(self.state, State::Forwarding) && self.forwarding.takes_spliced(&self.tx)
+    }
+
     pub(super) fn response_memory(&mut self) -> usize {
         let source = match &self.state {
             State::Serving(stage) => stage.memory(),

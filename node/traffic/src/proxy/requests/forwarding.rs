@@ -42,7 +42,7 @@ const RESPONSE_TIMEOUT: Fault = Fault { status: 504, reason: "the server did not
 pub(super) const FILE_NOT_SENT: Fault =
     Fault { status: 502, reason: "the server has named a file instead of sending its content" };
 /// The first read of a response whose body may be spliced. A longer one would copy the body as well.
-const FIRST_READ: usize = 16 * 1024;
+const FIRST_READ: usize = 8 * 1024;
 
 #[derive(Default)]
 pub(super) struct Forwarding {
@@ -105,6 +105,13 @@ impl Forwarding {
         matches!(self.state, State::Transferring) && self.unsent(tx) == 0
     }
 
+    /// Whether the next part of the body may bypass the request's buffer.
+    pub(super) fn takes_spliced(&mut self, tx: &Transaction) -> bool {
+        self.wants_body(tx)
+            && !tx.outgoing.is_kept(tx.facts.body)
+            && self.attempt.as_mut().is_some_and(|attempt| attempt.transport().takes_spliced())
+    }
+
     /// The attempt whose server has switched protocols.
     pub(super) fn take_attempt(&mut self) -> Option<Attempt> {
         self.attempt.take()
@@ -132,7 +139,7 @@ impl Forwarding {
 
     pub(super) fn unsent(&mut self, tx: &Transaction) -> usize {
         let pending = self.attempt.as_mut().map_or(0, |attempt| attempt.transport().pending());
-        tx.outgoing.unsent_data().len() + pending
+        tx.outgoing.unsent_length() + pending
     }
 
     pub(super) fn response_memory(&mut self) -> usize {

@@ -33,7 +33,7 @@
 //!
 //! The stages have one fixed order, and the rules alone select them. A stage that waits, for a login, a body or a file,
 //! adds its result to the request's history. The pure rules then decide again, so `config explain` runs the same code.
-//! Between two HTTP/1 connections without TLS, a response body of known length is spliced after its first 16 KiB.
+//! Between two HTTP/1 connections without TLS, a long body of known length is spliced after its first read.
 
 mod attempt;
 mod authentication;

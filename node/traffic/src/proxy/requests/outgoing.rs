@@ -1,6 +1,7 @@
 //! A request on its way to a server: the parts that are not sent yet, and those that a retry needs.
 
 use crate::http::message::{BodyLength, write_trailers};
+use crate::proxy::io::splice::FilledPipe;
 
 /// The longest body that is kept for a retry, unless it is buffered anyway.
 const REPLAY_MAX: u64 = 64 * 1024;
@@ -12,6 +13,8 @@ pub(super) struct Outgoing {
     pub(super) head: Vec<u8>,
     /// The whole body so far, or only its unsent part once it exceeds [`REPLAY_MAX`].
     body: Vec<u8>,
+    /// The next part of the body, in place of `body`. It is sent in the same turn.
+    spliced: Option<FilledPipe>,
     trailers: Vec<u8>,
     /// Whether `trailers` are still as the client has sent them. They may arrive before the request is routed.
     has_raw_trailers: bool,
@@ -68,6 +71,19 @@ impl Outgoing {
     pub(super) fn push(&mut self, data: &[u8]) {
         self.body.extend_from_slice(data);
         self.received += data.len() as u64;
+    }
+
+    /// Adds a part that stays in the kernel, and that no retry can have.
+    pub(super) fn push_spliced(&mut self, pipe: FilledPipe) {
+        debug_assert!(self.unsent_length() == 0, "the parts keep their order");
+        self.received += pipe.length() as u64;
+        self.spliced = Some(pipe);
+        self.has_discarded = true;
+    }
+
+    /// Removes the spliced part, which counts as sent.
+    pub(super) fn take_spliced(&mut self) -> Option<FilledPipe> {
+        self.spliced.take().inspect(|pipe| self.sent.bytes += pipe.length() as u64)
     }
 
     pub(super) fn push_end(&mut self, trailers: &[u8]) {
@@ -137,6 +153,11 @@ impl Outgoing {
         &self.body[self.sent.body..]
     }
 
+    /// The bytes of the body that no transport has got yet.
+    pub(super) fn unsent_length(&self) -> usize {
+        self.unsent_data().len() + self.spliced.as_ref().map_or(0, FilledPipe::length)
+    }
+
     /// The trailers, if the end follows the unsent data and is not sent itself.
     pub(super) fn unsent_end(&self) -> Option<&[u8]> {
         (self.has_ended && !self.sent.end).then_some(&self.trailers)
@@ -168,6 +189,7 @@ impl Outgoing {
     /// Frees the memory of the body, which no server is to get.
     pub(super) fn discard(&mut self) {
         (self.body, self.sent.body, self.has_discarded) = (Vec::new(), 0, true);
+        self.spliced = None;
         self.stored = Stored::Nowhere;
     }
 

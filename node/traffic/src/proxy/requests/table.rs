@@ -18,6 +18,7 @@ use crate::outcome::Outcome;
 use crate::plan::{Plan, ServerState, ServicePlan};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::slots::{Key, Slots};
+use crate::proxy::io::splice::FilledPipe;
 use crate::proxy::pool::Pool;
 use crate::proxy::reporting::failures::Failed;
 use crate::proxy::reporting::{events, outcomes};
@@ -63,6 +64,18 @@ impl ExchangeTable {
     pub(crate) fn send_body(&mut self, id: ExchangeId, data: &[u8]) {
         if let Some(exchange) = self.unfinished(id) {
             exchange.outgoing().push(data);
+        }
+    }
+
+    /// Whether [`Self::send_spliced`] may be called now.
+    pub(crate) fn takes_spliced(&mut self, id: ExchangeId) -> bool {
+        self.unfinished(id).is_some_and(Exchange::takes_spliced)
+    }
+
+    /// Like [`Self::send_body`]. The exchange has to be advanced next, which returns the pipe to its pool.
+    pub(crate) fn send_spliced(&mut self, id: ExchangeId, pipe: FilledPipe) {
+        if let Some(exchange) = self.unfinished(id) {
+            exchange.outgoing().push_spliced(pipe);
         }
     }
 

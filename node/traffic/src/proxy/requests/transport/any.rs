@@ -99,6 +99,10 @@ impl Transport for AnyTransport {
         delegate!(self.can_splice())
     }
 
+    fn takes_spliced(&self) -> bool {
+        delegate!(self.takes_spliced())
+    }
+
     fn splice(&mut self, limit: usize, pipes: &mut PipePool) -> Option<(FilledPipe, bool)> {
         delegate!(self.splice(limit, pipes))
     }

@@ -9,7 +9,7 @@ use crate::http::message::{
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
-use crate::proxy::io::splice::{FilledPipe, PipePool};
+use crate::proxy::io::splice::{FilledPipe, PipePool, SPLICE_MIN};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::pool::idle::{Idle, Scope, Standing};
 use crate::proxy::pool::{Pool, is_quiet};
@@ -21,8 +21,6 @@ use crate::tls::Session;
 
 /// How long before the server's own `Keep-Alive` timeout a connection is closed.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
-/// A shorter rest of a body is copied, which takes fewer system calls.
-const SPLICE_MIN: u64 = 16 * 1024;
 
 pub(in crate::proxy::requests) struct Http1Server {
     /// The connection's entry in the pool.
@@ -81,8 +79,13 @@ impl Transport for Http1Server {
         &mut self,
         request: &mut Outgoing,
         buffers: &mut Buffers,
-        _: &mut WorkerLocal,
+        local: &mut WorkerLocal,
     ) -> Result<(), Broken> {
+        if let Some(pipe) = request.take_spliced()
+            && self.stream.write_spliced(b"", pipe, &mut local.pipes).is_err()
+        {
+            self.stop_sending();
+        }
         if self.sending != Sending::Closed && self.stream.flush().is_err() {
             self.stop_sending();
         }
@@ -192,6 +195,10 @@ impl Transport for Http1Server {
 
     fn can_splice(&self) -> bool {
         self.stream.tls().is_none()
+    }
+
+    fn takes_spliced(&self) -> bool {
+        self.can_splice() && self.sending == Sending::Partial && self.stream.pending() == 0
     }
 
     fn splice(&mut self, limit: usize, pipes: &mut PipePool) -> Option<(FilledPipe, bool)> {

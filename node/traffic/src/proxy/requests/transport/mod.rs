@@ -73,6 +73,11 @@ pub(super) trait Transport {
     /// Whether the socket may carry a body as it is, without encryption or frames.
     fn can_splice(&self) -> bool;
 
+    /// Whether the next [`Transport::send`] would take a part of the request's body in a pipe.
+    fn takes_spliced(&self) -> bool {
+        false
+    }
+
     /// Moves at most `limit` bytes of a body of known length into a pipe, and returns whether they are its last.
     /// After `None`, [`Transport::receive`] finds the data, the end of stream or the error, if there is any.
     fn splice(&mut self, limit: usize, pipes: &mut PipePool) -> Option<(FilledPipe, bool)>;

@@ -19,7 +19,7 @@ use crate::http2::starts_with_preface;
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
-use crate::proxy::io::splice::FilledPipe;
+use crate::proxy::io::splice::{FilledPipe, SPLICE_MIN};
 use crate::proxy::io::stream::StreamError;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Step, Termination};
@@ -263,6 +263,9 @@ impl Http1Client {
                 Ok(())
             };
         }
+        if self.splice_body(client, key, exchanges, local) {
+            return Ok(());
+        }
         if self.stored.is_empty() {
             let is_in_body = self.current.as_ref().is_some_and(|current| current.body.is_some());
             let limit = if is_in_body { local.requests.upload_block() } else { HEAD_READ };
@@ -296,6 +299,35 @@ impl Http1Client {
             }
         }
         Ok(())
+    }
+
+    /// Passes the next part of a long body on without a copy. After false, a read finds the data, the end or the error.
+    fn splice_body(
+        &mut self,
+        client: &mut Client,
+        key: Key,
+        exchanges: &mut ExchangeTable,
+        local: &mut WorkerLocal,
+    ) -> bool {
+        let Some(Current { exchange, body, .. }) = &mut self.current else { return false };
+        let Some(decoder) = body else { return false };
+        let Some(rest) = decoder.known_rest().filter(|rest| *rest >= SPLICE_MIN) else { return false };
+        if !self.stored.is_empty() || client.stream.tls().is_some() || !exchanges.takes_spliced(*exchange) {
+            return false;
+        }
+        let limit = rest.min(local.requests.upload_block() as u64) as usize;
+        let Some(pipe) = local.pipes.fill(&mut client.stream.socket, limit) else { return false };
+        let length = pipe.length() as u64;
+        exchanges.send_spliced(*exchange, pipe);
+        if decoder.skip(length) {
+            exchanges.end_body(*exchange, b"");
+            *body = None;
+        }
+        if self.timer == Timer::Off {
+            local.timeouts.touch(key.index());
+        }
+        client.bytes_in += length;
+        true
     }
 
     /// Uses the bytes of `input` that belong to the current request, or to the next one if there is none. Returns

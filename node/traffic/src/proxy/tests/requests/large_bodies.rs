@@ -68,3 +68,39 @@ fn a_server_that_closes_or_resets_within_the_body_truncates_it_visibly() {
         assert_eq!(client.until_reset(), "");
     }
 }
+
+fn upload(length: usize, body: &str) -> String {
+    format!("PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: {length}\r\n\r\n{body}")
+}
+
+#[test]
+fn uploads_arrive_whole_and_end_where_the_next_request_begins() {
+    let (stand, [origin]) = running(|_| {});
+    stand.skip_probation();
+    let (mut client, mut server) = stand.warm(&origin);
+    // The last is more than the buffers of four sockets take, so the server's is full at some time.
+    for length in [65_536, 65_537, 81_920, 1 << 20, 30_000_000] {
+        let body = body(length);
+        std::thread::scope(|scope| {
+            scope.spawn(|| client.send(&(upload(length, &body) + GET)));
+            assert!(server.serve(OK).body == body, "{length}");
+            assert!(server.serve(OK).head.starts_with("GET / "));
+        });
+        assert_eq!([client.message().status(), client.message().status()], [200, 200]);
+    }
+}
+
+#[test]
+fn a_client_that_leaves_within_an_upload_resets_its_server() {
+    let (stand, [origin]) = running(|_| {});
+    let body = body(500_000);
+    let mut client = stand.client(&upload(1_000_000, ""));
+    let mut server = origin.accept();
+    server.head();
+    std::thread::scope(|scope| {
+        scope.spawn(|| client.send(&body));
+        assert!(server.bytes(body.len()) == body);
+    });
+    drop(client);
+    assert_eq!(server.until_reset(), "");
+}
