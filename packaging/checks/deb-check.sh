@@ -33,7 +33,7 @@ for suite in ${SUITES:-bookworm trixie}; do
         test "$(readlink -f /usr/bin/pen)" = /usr/bin/cygnet
         quietly cygnet config check /etc/cygnet/node.toml.example
         id cygnet >/dev/null
-        zgrep -q /usr/share/doc/cygnet/docs/reference/drills.md /usr/share/man/man1/cygnet-drill.1.gz
+        zgrep -q /usr/share/doc/cygnet/docs/pair/maintenance.md /usr/share/man/man1/cygnet-drill.1.gz
         systemd-analyze verify --man=no cygnet.service
         echo mine >/etc/cygnet/node.toml
         install -d -o cygnet /var/lib/cygnet

@@ -14,7 +14,7 @@ use cygnet_daemon::types::drill::{Drill, DrillMove, DrillVerdict, Drilled, Leg, 
     Moves the addresses that this node holds to another one and back, as `cygnet switchover` does, while the nodes connect to their listeners \
     every 20 ms, and writes a report. It takes some seconds, a minute at most, and is carried to its end also when this command is \
     interrupted. A witness or a third node sees the move as clients do. The two nodes of the move test only their own \
-    listeners. See docs/reference/drills.md.\n\n\
+    listeners. See docs/pair/maintenance.md.\n\n\
     Exits with 0 when everything is back and nothing was lost, with 4 when connections were lost, with 6 when nothing could be moved, and \
     with 1 when an address has not come back: the report says where it is. Run it on the node that holds the addresses.")]
 pub(super) struct DrillArgs {

@@ -171,7 +171,7 @@ kinds! {
     CertificateUnusable = "certificate-unusable", None, Has("an unusable certificate file");
     /// The nodes have different certificates for a service.
     CertificatesDiffer = "certificates-differ", None, Has("different certificates on the nodes");
-    /// A password file, list, page, CA or revocation list differs between the nodes. See docs/reference/local-files.md.
+    /// A password file, list, page, CA or revocation list differs between the nodes. See docs/reference/shared-files.md.
     FilesDiffer = "files-differ", Some(Warning), Has("different files on the nodes");
     /// The key of session tickets is overdue.
     TicketKeyOld = "ticket-key-old", None, Has("an old session ticket key");

@@ -22,6 +22,10 @@
 //!
 //! A nat chain sees only the first packet of a connection. `silent` sees all local packets, and accepts foreign ones
 //! with its first rules.
+//!
+//! The kernel builds a conntrack event for each TCP state, although only the start and the end of a connection matter.
+//! So the rules switch these events off at the SYN, and on again at a reset or a second FIN. Without the latter, the end
+//! would be known only when the entry expires.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

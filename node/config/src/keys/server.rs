@@ -26,7 +26,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// The address at which Cygnet connects to the server.
     /// Values: an address with a port, a host name with a port, an SRV name without a port, a Unix socket, or a URL without a path; not a virtual address.
     ///
-    /// A host name looks like `"db1.example.org:5432"`, and an SRV name like `"_postgresql._tcp.example.org"`. docs/reference/names.md
+    /// A host name looks like `"db1.example.org:5432"`, and an SRV name like `"_postgresql._tcp.example.org"`. docs/services/names.md
     /// describes how names are resolved.
     ///
     /// A URL begins with `http://` or `https://`, and its port defaults to 80 or 443. `https://` implies an empty `tls` table, so the

@@ -216,7 +216,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Values: 0 s to 24 h.
     ///
     /// The server returns earlier if it passes `rise` health checks or its connect check. Its sticky clients still try it.
-    /// The rules are the same for UDP and for kernel forwarding (docs/reference/failed-servers.md).
+    /// The rules are the same for UDP and for kernel forwarding (docs/reference/health-checks.md).
     ///
     ///     blacklist = "10s"
     blacklist = |v| duration(v, Duration::ZERO..=24 * HOUR), in_diff: InDiff::Always, inheritable: true;
@@ -481,7 +481,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Only the MAC addresses of a frame are changed. The service address is on no interface of the nodes. Each server has that address,
     /// but must not announce it by ARP. The table needs either `vip` or `interface`, and the service has no `listen`.
     ///
-    /// docs/reference/pen-dsr.md describes the servers' setup, and how a server is selected. `direct_return` is the alternative in the
+    /// docs/reference/pen-compatibility.md describes the servers' setup, and how a server is selected. `direct_return` is the alternative in the
     /// kernel.
     ///
     ///     [service.dsr]

@@ -46,7 +46,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Values: a list of 1 to 255 addresses of one family, each as in `address`; CARP allows both families.
     ///
     /// The addresses are advertised in this order, and all routers in the election should have the same list
-    /// (docs/reference/other-routers.md). In keepalived, an IPv6 list begins with a link-local address. An IPv6 list must fit into one
+    /// (docs/reference/addresses.md). In keepalived, an IPv6 list begins with a link-local address. An IPv6 list must fit into one
     /// advertisement: 90 addresses with an MTU of 1500. You can change the list under load: the addresses that remain keep their
     /// connections.
     ///
@@ -191,7 +191,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Signs advertisements with a shared key, compatibly with `auth_hmac` of keepalived 2.4.
     /// Applies to: VRRP addresses without `password`.
     ///
-    /// Without this table, Cygnet signs nothing, and accepts signed advertisements like unsigned ones. docs/reference/signed.md covers
+    /// Without this table, Cygnet signs nothing, and accepts signed advertisements like unsigned ones. docs/reference/addresses.md covers
     /// clocks, key rotation and other VRRP implementations.
     ///
     ///     [vip.auth]
@@ -255,7 +255,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Applies to: addresses of one family with `mode = "hold"`.
     ///
     /// The active node creates a macvlan interface with the MAC `00:00:5e:00:01:ID`, or `00:00:5e:00:02:ID` for IPv6 (RFC 9568 section
-    /// 7.3). docs/reference/virtual-mac.md explains where this helps, and where it does harm. Addresses on other interfaces, and
+    /// 7.3). docs/reference/addresses.md explains where this helps, and where it does harm. Addresses on other interfaces, and
     /// unadvertised ones of the other family, have the MAC of their interface.
     ///
     ///     virtual_mac = true
@@ -291,7 +291,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///
     /// A node whose firewall or routes would drop the clients of a port cannot serve its services, and hands the address to a node that
     /// passes the same test (docs/pair/path-tests.md). Switch the path tests off if a hook opens the firewall only after a takeover. That
-    /// also ends the search for other machines that have the address (docs/reference/takeover.md).
+    /// also ends the search for other machines that have the address (docs/reference/path-tests.md).
     ///
     ///     probes = false
     probes = boolean;
@@ -468,7 +468,7 @@ pub(crate) const AUTH: &[Key<VipAuth>] = keys! {
     /// Values: whole seconds from 1 s to 300 s.
     /// Applies to: `anti_replay = "time"`.
     ///
-    /// Two routers whose clocks differ by more than this discard each other's advertisements (docs/reference/signed.md).
+    /// Two routers whose clocks differ by more than this discard each other's advertisements (docs/reference/addresses.md).
     ///
     ///     time_window = "10s"
     time_window, default: Some("three times `interval`, at least 5 s");

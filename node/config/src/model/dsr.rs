@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::Ipv4Addr;
 
-/// Direct server return: request frames are forwarded to the servers, which respond directly to the clients (docs/reference/pen-dsr.md).
+/// Direct server return: request frames are forwarded to the servers, which respond directly to the clients (docs/reference/pen-compatibility.md).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Direct {
     /// The service address. Every server has it without announcing it by ARP, and no node has it on an interface.

@@ -1,4 +1,4 @@
-//! HTTP/2 (RFC 9113) without sockets. `docs/reference/http2.md` states the limits.
+//! HTTP/2 (RFC 9113) without sockets. `docs/reference/http2.md` states the limits that clients can meet.
 //!
 //! ```text
 //!           bytes                       HTTP/1.1 heads, data, trailers                       bytes

@@ -1,4 +1,4 @@
-//! HTTP/3 (RFC 9114) without sockets. `docs/reference/http3.md` states the limits.
+//! HTTP/3 (RFC 9114) without sockets. `docs/web/http3.md` states the limits.
 //!
 //! ```text
 //!         packets               bytes of streams               HTTP/1.1 heads, data, trailers

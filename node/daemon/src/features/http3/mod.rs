@@ -1,5 +1,5 @@
 //! The node's part in HTTP/3: the workers learn which other nodes are there, and the status learns what is impaired
-//! (docs/reference/http3.md).
+//! (docs/web/http3.md).
 //!
 //! | module | job |
 //! |---|---|

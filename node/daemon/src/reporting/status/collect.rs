@@ -75,7 +75,7 @@ const UNBUFFERED: Fault = Fault::alert(
 const FLOWS_FULL: Fault = Fault::alert(
     "node",
     "the table of UDP flows is full",
-    "shorten the `idle_timeout` of the UDP services, or see the limits in docs/reference/udp.md",
+    "shorten the `idle_timeout` of the UDP services, or see the limits in docs/services/udp.md",
 );
 
 /// Reads the state of every feature that has a part in the status.

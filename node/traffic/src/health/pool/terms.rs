@@ -7,6 +7,7 @@
 //!
 //! Each server has its latest term, under its address: a name can pass to another server. A term only advances, and a newer
 //! one replaces it. So records merge to the same result in any order, and the nodes agree without a quorum.
+//! A node dates a new term by its clock, but after all terms that it knows.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

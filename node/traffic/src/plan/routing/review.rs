@@ -1,5 +1,5 @@
 //! Decides whether a plan would still admit the client of an open connection, flow or request
-//! (`docs/reference/open-connections.md`).
+//! (`docs/reference/config-apply.md`).
 //!
 //! Only a refusal of the client counts. A removed service, another route or a limit ends nothing.
 

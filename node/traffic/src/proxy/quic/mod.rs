@@ -12,7 +12,7 @@
 //! allocates for each request. The TLS library makes the handshake, so certificates and tickets exist once. A
 //! connection ID is one block of AES that names a node, a process and a worker. Whoever receives a packet passes it to
 //! that owner, or resets the client if the owner is gone. So upgrades, moves and `spread` are one case, and need
-//! neither eBPF nor a table of connections (docs/reference/http3.md).
+//! neither eBPF nor a table of connections.
 
 pub(crate) mod client;
 pub(crate) mod connection;
