@@ -62,7 +62,7 @@ fn a_hook_gets_each_certificate_once_and_its_key_appears_nowhere_else() -> Resul
         let (mut all, pebble) = start_permitted()?;
         // The script prints its input in every way, and fails while the file `down` exists.
         let script = format!(
-            "pem=$(cat); echo 'no route to mail' >&2; echo \"$pem\"; echo \"$pem\" | head -n 3 >&2; env > {env}
+            "pem=$(cat); echo \"$pem\"; echo \"$pem\" | od -An -tx1 | sed 's/^/octets/' >&2; env > {env}
             test ! -e {down} && printf '%s\\nEND\\n' \"$pem\" >> {delivered}",
             env = file("environment").display(),
             down = file("down").display(),
@@ -85,7 +85,8 @@ fn a_hook_gets_each_certificate_once_and_its_key_appears_nowhere_else() -> Resul
             Ok::<_, anyhow::Error>(String::from_utf8([output.stdout, output.stderr].concat())?)
         };
         let mut shown = until(ORDER_LIMIT, "the failure in the status", || {
-            Ok(Some(output(&all, "lb2", &["status"])?).filter(|status| status.contains("no route to mail")))
+            Ok(Some(output(&all, "lb2", &["status"])?)
+                .filter(|status| status.contains("its output is dropped")))
         })?;
         shown += &output(&all, "lb1", &["hook", "test", "deliver"])?;
         // The other node takes the delivery over.
@@ -98,6 +99,7 @@ fn a_hook_gets_each_certificate_once_and_its_key_appears_nowhere_else() -> Resul
         shown += &std::fs::read_to_string(file("state-lb2/hooks"))?;
         shown.extend(all.nodes.iter().map(|node| node.process.log()));
         ensure!(!pem.lines().skip(1).take(2).any(|line| shown.contains(line)), "{shown}");
+        ensure!(!shown.contains("octets"), "{shown}");
         all.restart("lb1")?;
         is_ok(&all)?;
         ensure!(deliveries().len() == 2, "{} deliveries", deliveries().len());

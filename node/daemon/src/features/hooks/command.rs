@@ -34,18 +34,9 @@ pub(crate) struct Finished {
     pub(super) result: Option<String>,
     /// The end of its output.
     pub(crate) output: String,
-    /// The part of that from its standard error.
-    errors: String,
 }
 
 impl Finished {
-    /// Drops the standard output, and the lines of the errors that `may_show` refuses.
-    pub(super) fn with_only_errors(self, may_show: impl Fn(&str) -> bool) -> Self {
-        let errors = self.errors.lines().filter(|line| may_show(line)).collect::<Vec<_>>().join("\n");
-        let last_line = last_line(&errors).map(str::to_owned);
-        Self { error: self.error, last_line, result: None, output: errors.clone(), errors }
-    }
-
     /// The error with the command's own last line, which may have a secret.
     pub(crate) fn detailed_error(&self) -> Option<String> {
         let error = self.error.as_ref()?;
@@ -88,7 +79,6 @@ pub(super) async fn run_until(
                 last_line: None,
                 result: None,
                 output: String::new(),
-                errors: String::new(),
             };
         }
     };
@@ -133,7 +123,6 @@ pub(super) async fn run_until(
         result,
         last_line: last_output.map(str::to_owned),
         output: (out + &err).trim_end().to_owned(),
-        errors: err,
     }
 }
 

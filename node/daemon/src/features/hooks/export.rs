@@ -15,11 +15,9 @@ use cygnet_traffic::tls::IssuedCertificate;
 
 use super::core::subject_of_hook;
 use super::message::Message;
-use super::{Delivery, Hooks, command, public_error};
+use super::{Delivery, Hooks, command};
 
 const KEY_BEGIN: &str = "-----BEGIN PRIVATE KEY-----";
-/// A line of the command's errors is withheld if it has this many consecutive characters of the key.
-const QUOTED_MIN: usize = 8;
 
 /// The certificates of one name, one for each type of key.
 struct Export(Vec<Arc<IssuedCertificate>>);
@@ -62,14 +60,6 @@ impl Export {
         let parts: Vec<&str> = self.keys_and_chains().flat_map(<[&str; 2]>::from).collect();
         PrivatePem::new(parts.join("\n").into_bytes())
     }
-
-    fn is_quoted_in(&self, line: &str) -> bool {
-        let mut lines = self.keys_and_chains().flat_map(|(key, _)| key.lines());
-        lines.any(|of_key| {
-            let mut parts = of_key.as_bytes().windows(QUOTED_MIN.min(of_key.len()).max(1));
-            parts.any(|part| line.as_bytes().windows(part.len()).any(|it| it == part))
-        })
-    }
 }
 
 impl Hooks {
@@ -110,8 +100,10 @@ pub(super) async fn deliver(
     let finished =
         command::run_until(&hook.command, message.environment(), pem.as_bytes(), hook.timeout, cancelled)
             .await;
-    let finished = finished.with_only_errors(|line| !export.is_quoted_in(line));
-    Delivery { failed: public_error(&hooks.node, hook, &finished).map(Into::into), output: finished.output }
+    // No filter could know all the encodings in which a command may print its input.
+    let failed =
+        finished.error.map(|why| format!("{why}; its output is dropped, because it may have the key"));
+    Delivery { failed: failed.map(Into::into), output: String::new() }
 }
 
 fn why_forbidden(node: &NodeConfig, name: &str) -> Option<String> {
