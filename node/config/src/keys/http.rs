@@ -290,6 +290,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     /// Rules and servers then get `//admin` as `/admin`. Otherwise the status is 400 if a rule restricts `/admin`.
+    /// A rule that builds a new path from the request's, as `rewrite` does, merges all of them.
     ///
     ///     merge_slashes = true
     merge_slashes = boolean, inheritable: true;
@@ -312,6 +313,13 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     downloads = { "/protected" = "/srv/app/private" }
     downloads = static_files::downloads, shape: Some(Shape::AnyOf(&[Shape::TEXTS, Shape::Map(&Shape::Text)]));
+
+    /// Lets `X-Accel-Redirect` also name a file that the client could fetch itself, from a rule with `files`.
+    /// Values: `true` or `false`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    ///     public_downloads = true
+    public_downloads = boolean;
 
     /// Limits how many requests one client may send within a period.
     /// Values: `"COUNT/PERIOD"`, with 1 to 10000 requests and a period of 1 s to 1 h.

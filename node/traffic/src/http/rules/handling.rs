@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cygnet_config::model::{
-    Algorithm, BasicAuth, Change, Compress, Forwarded, HashOf, HeaderEdit, Http, HttpFile, Rule, Service,
-    Template, Variable,
+    Algorithm, BasicAuth, Change, Compress, Forwarded, HashOf, HeaderEdit, Http, HttpFile, Piece, Rule,
+    Service, Template, Variable,
 };
 use http::StatusCode;
 
@@ -19,7 +19,7 @@ use super::script_call::script_call;
 use super::variables::Variables;
 use super::{Denial, FileRequest, Forward, Output, Request, Resources, Target};
 use crate::hash::hash_of_bytes;
-use crate::http::files::{Directory, Script, Usage, Wanted};
+use crate::http::files::{Directory, Role, Script, Usage, Wanted};
 use crate::http::message::CheckedHeaders;
 
 #[derive(Debug)]
@@ -41,6 +41,8 @@ pub(super) struct Handling<T> {
     pub(super) compress: Option<Arc<Compress>>,
     pub(super) forwarded: Forwarded,
     pub(super) uses_captures: bool,
+    /// Whether the rule needs the path without repeated slashes, even if they select no other rule.
+    pub(super) merges_slashes: bool,
     /// Whether a request could gain something by avoiding this rule, or by reaching it under another path.
     pub(super) is_guard: bool,
     pub(super) rewrite: Option<Rewrite>,
@@ -144,6 +146,7 @@ impl<T: Target> Handling<T> {
             forwarded: forwarded(http, of_target.unwrap_or(http)),
             is_guard: is_guard(rule, service, target.as_ref().map(Target::settings)),
             uses_captures: rule.last_capture() > 0,
+            merges_slashes: http.merge_slashes && builds_path(rule),
             rewrite: Rewrite::of(rule),
             rate: rule
                 .request_rate
@@ -332,10 +335,12 @@ impl<T: Target> Handling<T> {
     ) -> Result<FileRequest, Denial> {
         let mut wanted = self.wanted(files, variables, scratch)?;
         if !is_read(variables.request) {
-            wanted.candidates.retain(|candidate| candidate.usage != Usage::Send);
-            if wanted.candidates.is_empty() {
+            if wanted.candidates.iter().all(|candidate| candidate.usage == Usage::Send) {
                 return Err(Denial::NotReadOnly);
             }
+            wanted
+                .candidates
+                .retain(|candidate| candidate.usage != Usage::Send || candidate.role == Role::Refused);
         }
         let has_servers = files.directory.has_servers;
         Ok(FileRequest { root: Arc::clone(&files.root), wanted, has_servers, permitted: None })
@@ -386,6 +391,15 @@ fn is_guard(rule: &Rule, own: &Service, target: Option<&Service>) -> bool {
     });
     let serves = rule.files.is_some() || (rule.forwards() && !target.unwrap_or(own).servers.is_empty());
     restricts || target_restricts || !serves
+}
+
+/// Whether a rule puts the request's path, or a part of it, into a new one.
+fn builds_path(rule: &Rule) -> bool {
+    let has_path = |piece: &Piece| matches!(piece, Piece::Variable(Variable::Path | Variable::Rest));
+    rule.rewrite.is_some()
+        || rule.last_capture() > 0
+        || rule.redirect.as_ref().is_some_and(|location| location.0.iter().any(has_path))
+        || rule.fallback_script().is_some_and(|script| script.query.is_some())
 }
 
 fn is_read(request: &Request<'_>) -> bool {

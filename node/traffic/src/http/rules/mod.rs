@@ -36,6 +36,7 @@ mod permission;
 mod policies;
 mod policy_set;
 mod proxies;
+mod public_download;
 mod reach;
 mod request;
 mod response;
@@ -171,6 +172,7 @@ pub struct Rules<T> {
     /// Whether a server of the service has `name_from_host`.
     pub sends_host: bool,
     pub downloads: Option<Box<Downloads>>,
+    has_public_downloads: bool,
 }
 
 impl<T: Target> Rules<T> {
@@ -228,6 +230,7 @@ impl<T: Target> Rules<T> {
                 .any(|rule| rule.runs_scripts() && rule.service.is_none()),
             rate_status: http.rate_status,
             downloads: Downloads::of(http).map(Box::new),
+            has_public_downloads: http.public_downloads,
             policies: Policies::new(service, &targets, resources).map(Box::new),
             sends_host: all_servers(service)
                 .filter_map(|server| server.tls.as_ref())
@@ -332,7 +335,11 @@ impl<T: Target> Rules<T> {
         let mut selected = self.admit(request, now).and_then(|()| self.select(request, url, buffer));
         let merged;
         let mut routed = url;
-        if selected == Err(Denial::AmbiguousPath) && url.path.windows(2).any(|pair| pair == b"//") {
+        let wants_merged = match selected {
+            Ok(found) => found.is_some_and(|(position, _)| self.rules[position].1.merges_slashes),
+            Err(denial) => denial == Denial::AmbiguousPath,
+        };
+        if wants_merged && url.path.windows(2).any(|pair| pair == b"//") {
             merged = path::merge_slashes(url.path);
             let merged = Url { path: &merged, is_normalised: true, ..url };
             let of_merged = self.select(request, merged, buffer);

@@ -117,6 +117,18 @@ fn a_site_can_merge_slashes_before_its_restrictions_and_refuse_trace() {
 }
 
 #[test]
+fn a_site_that_merges_slashes_builds_no_path_with_repeated_ones() {
+    let rules = "rule = [{ path = '/a', rewrite = '/v1', service = 'api' }, { path = '/b', service = 'api' },
+        { path_regex = '^/c/(.*)', rewrite = '/v2/{1}', service = 'api' }]";
+    Node::new(&site(&format!("http.merge_slashes = true\n{rules}"))).expect(&[
+        ("GET /a/x//y?u=//z", "api /v1/x/y?u=//z"),
+        ("GET /b/x//y", "api"),
+        ("GET /c//x", "api /v2/x"),
+    ]);
+    Node::new(&site(rules)).expect(&[("GET /a/x//y", "api /v1/x//y")]);
+}
+
+#[test]
 fn each_kind_of_rate_refuses_with_the_status_of_its_site() {
     let keys = "http = { rate_status = 503, request_rate = '4/1h' }
         rule = [{ path = '/a', request_rate = '1/1h', respond = 200 }, { respond = 200 }]
