@@ -25,7 +25,7 @@ STEMS = {
 }
 ENDINGS = [
     *["", "", "/", "/", "/x", "/x", "x", "/x.php", "/x.PHP", "/x.php%0A"],
-    *["/.git", "/.Well-known", "/.well-known/x"],
+    *["/.git", "/.Well-known", "/.well-known/x", "/x//y"],
 ]
 # The parts of paths that differ from a condition only in their case.
 OTHER_CASE = ["ADMIN", "Api", "staff", "PHP", "Well"]

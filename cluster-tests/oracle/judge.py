@@ -117,10 +117,14 @@ def has_merged_slashes(difference: Difference) -> bool:
     return "//" in difference.request.path and "//" not in difference.new["target"]
 
 
+def keeps_slashes(difference: Difference) -> bool:
+    return "//" in difference.new["target"] and "//" not in difference.old["target"]
+
+
 def falls_back(difference: Difference) -> bool:
     """Whether the fallback has got a request for which nginx has found no script or file to send."""
     request, old = difference.request, difference.old
-    names_directory = "." not in request.path and old["outcome"] in ("301", "401", "403", "404")
+    names_directory = "." not in request.path and old["outcome"] in ("401", "404")
     names_other_script = ".php/" in request.path and old["outcome"] == "404"
     is_missed = names_directory or names_other_script or old["outcome"] == "405" or old.get("pool") == SOURCE
     return is_missed and difference.new.get("pool") == FRONT_SCRIPT
@@ -235,7 +239,8 @@ ANNOUNCEMENTS = [
     Announcement(r"status 413 only", "outcome", lambda it: it.old["outcome"] == "413"),
     Announcement(r"`Server` header", "response header server", is_missing),
     Announcement(r"error responses get the header too", "response header x-internal"),
-    Announcement(r"paths are not normalized", f"target|{LOCATION}", has_odd_path),
+    Announcement(r"paths are not normalized", LOCATION, has_odd_path),
+    Announcement(r"paths are not normalized", "target", lambda it: has_odd_path(it) and not keeps_slashes(it)),
     Announcement(r"paths are not normalized", ".*", lambda it: "%0A" in it.request.path),
     Announcement(r"paths are not normalized", "outcome", lambda it: has_odd_path(it) and becomes("401")(it)),
     Announcement(r"403 instead of 401", "outcome", lambda it: it.old["outcome"] == "401" and becomes("403")(it)),
@@ -252,7 +257,6 @@ ANNOUNCEMENTS = [
     Announcement(r"whether the script exists", "outcome", moves_login),
     Announcement(r"PHP files", "outcome", had_source),
     Announcement(r"with status 308", "outcome", lambda it: is_directory_redirect(it) and becomes("308")(it)),
-    Announcement(r"without an index count", "outcome", lambda it: is_directory_redirect(it) and is_refused(it)),
     Announcement(
         r"a further script|only resembles",
         "outcome",
@@ -271,6 +275,7 @@ OPENINGS = [
     # The server gets the merged path, which the client could have requested itself.
     Announcement(r"repeated slashes may be merged", LET_IN, has_merged_slashes),
     Announcement(r"script also gets", LET_IN, falls_back),
+    Announcement(r"gets the fallback instead of status 403", LET_IN, lambda it: "." not in it.request.path),
     Announcement(r"the next index may stand", LET_IN, got_index),
     Announcement(r"pass the index to a `return`", LET_IN, got_index),
     Announcement(r"skips a static index", LET_IN, runs_index_for_post),

@@ -16,8 +16,11 @@ SCRIPTS = [
 ]
 # nginx sends the source of these, which is a loss in any case.
 ODD_SCRIPTS = ["/uploads/shell.PHP", "/uploads/a.phtml"]
-STATIC = ["/a.css", "/page.html", "/docs/index.html", "/blog/index.html", "/uploads/photo.jpg", "/admin/a.css"]
-DIRECTORIES = ["/", "/", "/admin/", "/admin", "/uploads/", "/blog/", "/blog/private/", "/docs/"]
+STATIC = [
+    *["/a.css", "/page.html", "/docs/index.html", "/blog/index.html"],
+    *["/uploads/photo.jpg", "/admin/a.css", "/bare/a.css"],
+]
+DIRECTORIES = ["/", "/", "/admin/", "/admin", "/uploads/", "/blog/", "/blog/private/", "/docs/", "/bare/", "/bare"]
 MISSING = ["/post/1", "/admin/users", "/missing.php", "/missing.css", "/uploads/missing.jpg"]
 ENDINGS = [*[""] * 8, "/x", "/x.php", "/x.css", "/a.php/b", "/"]
 PARAMETERS = " ".join(

@@ -4,6 +4,7 @@ pub(crate) mod counters;
 pub(crate) mod data_ports;
 pub(crate) mod edits;
 pub(crate) mod names;
+pub(crate) mod prefixes;
 pub(crate) mod trusted_proxies;
 
 use std::collections::{HashMap, HashSet};
@@ -380,12 +381,15 @@ impl Draft {
         self.add_file(name, content.into(), true)
     }
 
-    /// Adds a directory of private files, whose names must be safe, and returns the path that it will have on the nodes.
-    pub fn private_directory(&mut self, name: &str, files: Vec<(String, Vec<u8>)>) -> String {
+    /// Adds a directory of symbolic links, whose names must be safe, and returns the path that it will have on the nodes.
+    pub fn links(&mut self, name: &str, links: Vec<(String, String)>) -> String {
         let path = format!("files/{}", self.file_names.unique(name));
-        let add =
-            |(name, content): (String, Vec<u8>)| OutputFile::new(&format!("{path}/{name}"), content, true);
-        self.files.extend(files.into_iter().map(add));
+        for (name, target) in links {
+            self.files.push(OutputFile {
+                is_link: true,
+                ..OutputFile::new(&format!("{path}/{name}"), target, false)
+            });
+        }
         format!("{INSTALL_DIRECTORY}/{path}")
     }
 
@@ -429,10 +433,12 @@ pub struct OutputFile {
     pub content: Vec<u8>,
     /// Whether the file has a password or key, and gets mode 0600.
     pub private: bool,
+    /// Whether it is a symbolic link, and `content` is its target.
+    pub is_link: bool,
 }
 
 impl OutputFile {
     pub(crate) fn new(path: &str, content: impl Into<Vec<u8>>, private: bool) -> Self {
-        Self { path: path.to_owned(), content: content.into(), private }
+        Self { path: path.to_owned(), content: content.into(), private, is_link: false }
     }
 }

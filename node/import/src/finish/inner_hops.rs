@@ -1,22 +1,25 @@
 //! A host name must not lead to a listener of the node, but a loopback address may. So an inner hop to `localhost` gets its address.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 
 use crate::draft::{Item, Table, Value};
 
 pub(super) fn resolve(cluster: &mut Table) {
     let listeners = cluster.services().flat_map(|service| service.texts("listen"));
-    let mut own = HashMap::new();
-    for address in listeners.filter_map(|text| text.parse::<SocketAddr>().ok()) {
-        let (ip, port) = (address.ip(), address.port());
-        if !ip.is_loopback() && !ip.is_unspecified() {
-            continue;
-        }
-        if ip.is_ipv4() {
-            own.insert(format!("localhost:{port}"), format!("127.0.0.1:{port}"));
-        } else {
-            own.entry(format!("localhost:{port}")).or_insert_with(|| format!("[::1]:{port}"));
+    let mut own = HashMap::<_, String>::new();
+    for (host, ports) in listeners.filter_map(|text| text.rsplit_once(':')) {
+        let loopback = match host {
+            "127.0.0.1" | "0.0.0.0" => "127.0.0.1",
+            "[::1]" | "[::]" => "[::1]",
+            _ => continue,
+        };
+        let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+        let (Ok(first), Ok(last)) = (first.parse::<u16>(), last.parse()) else { continue };
+        for port in first..=last {
+            let address = own.entry(format!("localhost:{port}")).or_default();
+            if !address.starts_with("127.") {
+                *address = format!("{loopback}:{port}");
+            }
         }
     }
     replace(cluster, &own);

@@ -169,6 +169,7 @@ pub(super) fn lost_restrictions<'a>(scope: &Scope<'a>) -> Vec<&'a Statement> {
 
 /// Reports the first line of a password file that Cygnet would refuse, if the file is on this machine.
 pub(super) fn check_passwords(path: &str, source: Directive, context: &mut Context) {
+    note_if_missing(path, source, context);
     let resolved = context.files.resolve(path, Path::new(""));
     let Ok(bytes) = context.files.read_bytes(&resolved) else { return };
     let text = match cygnet_config::text_of(&bytes) {
@@ -189,4 +190,16 @@ pub(super) fn check_passwords(path: &str, source: Directive, context: &mut Conte
         );
         context.notes.broken(source, message);
     }
+}
+
+/// Reports a file or directory that this machine lacks, and returns whether it does. The nodes may have it all the same.
+pub(super) fn note_if_missing(path: &str, source: Directive, context: &mut Context) -> bool {
+    let is_missing = !context.files.resolve(path, Path::new("")).exists();
+    if is_missing {
+        let how = format!(
+            "{path} does not exist here; unlike nginx, Cygnet refuses the configuration until you create it on each node"
+        );
+        context.notes.different(source, how);
+    }
+    is_missing
 }

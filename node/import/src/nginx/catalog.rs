@@ -46,6 +46,8 @@ const TRANSLATED: &str = "access_log add_header alias allow auth_basic auth_basi
     fastcgi_next_upstream fastcgi_param fastcgi_pass fastcgi_pass_header fastcgi_read_timeout fastcgi_request_buffering \
     fastcgi_socket_keepalive fastcgi_split_path_info";
 
+const ONLY_FILES: &str = "`X-Accel-Redirect` can lead only to a prefix with plain files, so a response that leads here gets status 502";
+
 /// The directives with a verdict for which `off` is what changes a response.
 const ON_BY_DEFAULT: &str = "chunked_transfer_encoding if_modified_since merge_slashes";
 
@@ -143,11 +145,7 @@ const VERDICTS: &[(Severity, &str, &str)] = &[
     (Lost, UNTRUSTED_PROXY, "set_real_ip_from"),
     (Lost, "requests are not mirrored", "mirror"),
     (Lost, "the server gets the client's method, headers and body", "proxy_method *_pass_request_*"),
-    (
-        Lost,
-        "`X-Accel-Redirect` can lead only to a prefix with plain files, so a response that leads here gets status 502",
-        "internal",
-    ),
+    (Lost, ONLY_FILES, "internal"),
     (
         Lost,
         "a request ends when its client closes the connection",
@@ -207,9 +205,18 @@ pub(super) fn is_known(name: &str) -> bool {
 pub(super) fn judge_remaining(main: &Block, notes: &mut Notes) {
     let mut idle = HashMap::new();
     judge_idle(main, false, &mut idle);
+    let mut targets = HashSet::new();
+    main.walk(&mut |it| targets.extend(it.args.peek().last().filter(|_| it.name != "location")));
     main.walk(&mut |statement: &Statement| {
         if statement.name == "location" {
             judge_server_settings(&statement.block, notes);
+            // Only a server's response can lead to a named location that no directive names.
+            if matches!(statement.args.peek(), [name] if name.starts_with('@') && !targets.contains(name))
+                && statement.block.get("proxy_pass").is_some()
+                && !notes.has_verdict(statement.directive)
+            {
+                notes.lost(statement.directive, ONLY_FILES);
+            }
         }
     });
     main.walk(&mut |statement: &Statement| {

@@ -42,6 +42,8 @@ pub(super) struct Block {
     by_name: HashMap<String, Vec<usize>>,
     /// The first `upstream` of each name, in lower case.
     upstreams: HashMap<String, usize>,
+    /// The `if`s that have a `set`.
+    assigning: Vec<usize>,
 }
 
 impl Block {
@@ -49,6 +51,9 @@ impl Block {
         self.by_name.entry(statement.name.clone()).or_default().push(self.statements.len());
         if statement.name == "upstream" {
             self.upstreams.entry(statement.arg(0).to_ascii_lowercase()).or_insert(self.statements.len());
+        }
+        if statement.name == "if" && statement.block.get("set").is_some() {
+            self.assigning.push(self.statements.len());
         }
         self.statements.push(statement);
     }
@@ -74,6 +79,11 @@ impl Block {
 
     pub(super) fn upstream(&self, name: &str) -> Option<&Statement> {
         self.upstreams.get(&name.to_ascii_lowercase()).map(|index| &self.statements[*index])
+    }
+
+    /// The `set`s within its `if`s.
+    pub(super) fn conditional_sets(&self) -> impl Iterator<Item = &Statement> {
+        self.assigning.iter().flat_map(|index| self.statements[*index].block.named("set"))
     }
 
     /// The statements with one of these names, in their order.

@@ -1,8 +1,11 @@
-//! Writes the files of an import. A failure leaves the existing ones as they were.
+//! Writes the files of an import. A failure leaves the existing ones as they were, except for links.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, ErrorKind, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
@@ -23,11 +26,15 @@ pub(super) fn write_all(files: &[OutputFile], directory: &Path, force: bool) -> 
             "name another directory with --to, or add --force",
         ));
     }
+    let (links, others): (Vec<_>, Vec<_>) = files.iter().zip(&paths).partition(|(file, _)| file.is_link);
     let mut drafts = Vec::new();
-    for (file, path) in files.iter().zip(&paths) {
-        drafts.push(stage(file, path).map_err(|error| failure(path, &error))?);
+    for (file, path) in others {
+        drafts.push((stage(file, path).map_err(|error| failure(path, &error))?, path));
     }
-    for (draft, path) in drafts.into_iter().zip(&paths) {
+    for (file, path) in links {
+        link(file, path).map_err(|error| failure(path, &error))?;
+    }
+    for (draft, path) in drafts {
         draft.commit().map_err(|error| failure(path, &error))?;
     }
     Ok(())
@@ -42,7 +49,7 @@ pub(super) fn left_over(files: &[OutputFile], directory: &Path) -> Vec<PathBuf> 
         |folder: &&Path| ["files", PARTS_DIRECTORY].iter().any(|it| folder.starts_with(directory.join(it)));
     let folders = folders.into_iter().filter(is_read);
     let present = folders.filter_map(|folder| fs::read_dir(folder).ok()).flatten().flatten();
-    present.map(|entry| entry.path()).filter(|path| path.is_file() && !written.contains(path)).collect()
+    present.map(|entry| entry.path()).filter(|path| !path.is_dir() && !written.contains(path)).collect()
 }
 
 fn stage(file: &OutputFile, path: &Path) -> io::Result<Draft> {
@@ -52,6 +59,14 @@ fn stage(file: &OutputFile, path: &Path) -> io::Result<Draft> {
     }
     let mode = if file.private { 0o600 } else { 0o644 };
     Draft::write(path, mode, Durability::Cached, |mut new| new.write_all(&file.content))
+}
+
+fn link(file: &OutputFile, path: &Path) -> io::Result<()> {
+    path.parent().map(fs::create_dir_all).transpose()?;
+    if path.symlink_metadata().is_ok() {
+        fs::remove_file(path)?;
+    }
+    symlink(OsStr::from_bytes(&file.content), path)
 }
 
 fn failure(path: &Path, error: &io::Error) -> ApiError {

@@ -178,20 +178,24 @@ fn index(cx: &mut Translation<'_>, paths: &[String], source: Directive) -> BTree
     by_name
 }
 
-/// Copies the certificates into a directory, under each of their names. The default one needs no copy.
+/// Links the certificates into a directory, under each of their names. A copy would miss their renewal.
 fn add_names(cx: &mut Translation<'_>, paths: &[String], source: Directive, tls: &mut Table) {
     let by_name = index(cx, paths, source);
     let is_needed = |(name, path): &(&String, &String)| {
         let wildcard = name.split_once('.').and_then(|(_, domain)| by_name.get(&format!("*.{domain}")));
         **path != paths[0] || wildcard.is_some_and(|other| other != *path)
     };
-    let copy = |(name, path): (&String, &String)| {
-        let [certificate, key] = [Some(path.clone()), companion(cx, path, "key")]
-            .map(|it| it.and_then(|it| cx.read_bytes(&it)).unwrap_or_default());
-        (format!("{}.crt", name.replace('*', "_")), [certificate, key].join(&b'\n'))
+    let links = |(name, path): (&String, &String)| {
+        let stem = name.replace('*', "_");
+        let files = [
+            ("crt", Some(path.clone())),
+            ("key", companion(cx, path, "key")),
+            ("ocsp", companion(cx, path, "ocsp")),
+        ];
+        files.map(|(extension, target)| Some((format!("{stem}.{extension}"), target?)))
     };
     let mut all = by_name.iter().filter(is_needed);
-    let mut needed: Vec<_> = all.by_ref().take(DIRECTORY_MAX).map(copy).collect();
+    let mut needed: Vec<_> = all.by_ref().take(DIRECTORY_MAX).flat_map(links).flatten().collect();
     needed.sort();
     if let Some((name, _)) = all.next() {
         let consequence = format!(
@@ -200,8 +204,12 @@ fn add_names(cx: &mut Translation<'_>, paths: &[String], source: Directive, tls:
         cx.notes.broken(source, consequence);
     }
     if !needed.is_empty() {
-        tls.set("names", cx.draft.private_directory("certificates", needed), None);
-        cx.notes.different(source, "further certificates are copied into the directory `names`, one file for each name: renew them there");
+        let directory = cx.draft.links("certificates", needed);
+        cx.notes.different(source, "a further certificate serves the names that it has now; for a new name, add a link to the directory `names`");
+        cx.draft.step(format!(
+            "Keep the links in {directory} when you copy it (`rsync -a`), and make their targets readable for the user cygnet."
+        ));
+        tls.set("names", directory, None);
     }
 }
 

@@ -3,15 +3,20 @@
 //! The steps are run on all requests at once: each condition splits the requests into two cases, and each case that
 //! reaches an end becomes a rule with all that it has collected on its way.
 
+use cygnet_config::RULES_MAX;
+
 use super::policies::Policy;
 use super::predicate::{Pattern, Test};
 use super::rewrite::Rewrite;
 use crate::draft::edits::{self, Edit};
+use crate::draft::prefixes::PrefixIndex;
 use crate::haproxy::users::Login;
 use crate::report::Directive;
 
 /// Maximum number of comparisons of two tests. Each conditional header can double the number of cases.
 const COMPARISONS_MAX: usize = 10_000_000;
+/// Maximum number of rules before they are merged, beyond one for each step.
+const UNMERGED_MAX: usize = 4 * RULES_MAX;
 /// Maximum number of conditional effects on one request, which bounds the recursion.
 const DEPTH_MAX: usize = 64;
 /// Maximum number of entries in a rule's `unless`.
@@ -175,6 +180,20 @@ impl Case {
             && self.excluded.iter().all(|test| holds(test, true))
     }
 
+    /// Enters the case under one of its tests, which each case that it covers must imply.
+    fn enter(&self, index: &mut PrefixIndex, position: usize) {
+        match self.required.iter().max_by_key(|test| test.field.has_path()) {
+            Some(test) => test.patterns.iter().for_each(|pattern| index.insert(&pattern.prefix(), position)),
+            None => index.insert("", position),
+        }
+    }
+
+    /// The positions of the entered cases that may cover this one.
+    fn look_up(&self, index: &PrefixIndex) -> Vec<usize> {
+        let known = self.required.iter().chain(&self.implied);
+        index.matching(known.filter_map(|test| test.patterns.first()).map(Pattern::prefix))
+    }
+
     /// Adds a test. Returns `false`, and changes nothing, if a rule cannot have it beside the others.
     fn require(&mut self, test: &Test) -> bool {
         let takes_key = |known: &Test| known.field == test.field && known.key() == test.key();
@@ -227,17 +246,19 @@ struct Cursor {
 struct Walker<'a> {
     steps: &'a [Step],
     decision: Decision,
+    index: PrefixIndex,
     comparisons: usize,
 }
 
 /// Compiles steps whose jumps all lead forward. Requests that pass the last step get status 503.
 pub(crate) fn decide(steps: &[Step]) -> Result<Decision, TooComplex> {
-    let mut walker = Walker { steps, decision: Decision::default(), comparisons: 0 };
+    let mut walker =
+        Walker { steps, decision: Decision::default(), index: PrefixIndex::default(), comparisons: 0 };
     walker.walk(Cursor::default(), 0)?;
     let mut decision = walker.decision;
     simplify(&mut decision.rules);
     let fits = |rule: &Rule| rule.case.excluded.len() <= EXCEPTIONS_MAX;
-    if decision.rules.len() > cygnet_config::RULES_MAX || !decision.rules.iter().all(fits) {
+    if decision.rules.len() > RULES_MAX || !decision.rules.iter().all(fits) {
         return Err(TooComplex);
     }
     Ok(decision)
@@ -246,7 +267,8 @@ pub(crate) fn decide(steps: &[Step]) -> Result<Decision, TooComplex> {
 impl Walker<'_> {
     /// Adds the rules for all requests of a case.
     fn walk(&mut self, mut cursor: Cursor, depth: usize) -> Result<(), TooComplex> {
-        if self.comparisons > COMPARISONS_MAX || depth > DEPTH_MAX {
+        let is_too_long = self.decision.rules.len() > self.steps.len() + UNMERGED_MAX;
+        if is_too_long || self.comparisons > COMPARISONS_MAX || depth > DEPTH_MAX {
             return Err(TooComplex);
         }
         if self.is_taken(&cursor.case) {
@@ -280,8 +302,9 @@ impl Walker<'_> {
 
     fn is_taken(&mut self, case: &Case) -> bool {
         let size = 1 + case.required.len() + case.excluded.len() + case.implied.len();
-        self.comparisons += self.decision.rules.len() * size * size;
-        self.decision.rules.iter().any(|rule| rule.case.covers(case))
+        let candidates = case.look_up(&self.index);
+        self.comparisons += (1 + candidates.len()) * size * size;
+        candidates.into_iter().any(|position| self.decision.rules[position].case.covers(case))
     }
 
     /// The part of the cursor's case that meets the step's condition, if there is one.
@@ -345,6 +368,7 @@ impl Walker<'_> {
             effects.response_headers.push(("Location".to_owned(), true.into()));
         }
         if !self.is_taken(&case) {
+            case.enter(&mut self.index, self.decision.rules.len());
             self.decision.rules.push(Rule {
                 case: Case { implied: Vec::new(), ..case },
                 effects,
@@ -367,8 +391,10 @@ fn simplify(rules: &mut Vec<Rule>) {
         }
     }
     // A merged rule can hide a later one.
+    let mut index = PrefixIndex::default();
     for rule in kept.into_iter().rev() {
-        if !rules.iter().any(|earlier| earlier.case.covers(&rule.case)) {
+        if !rule.case.look_up(&index).into_iter().any(|earlier| rules[earlier].case.covers(&rule.case)) {
+            rule.case.enter(&mut index, rules.len());
             rules.push(rule);
         }
     }

@@ -2,6 +2,8 @@
 
 use ipnet::IpNet;
 
+use crate::draft::prefixes;
+
 /// Maximum length of a regular expression in a rule, with room for its flags.
 const REGEX_BYTES_MAX: usize = 8000;
 
@@ -70,6 +72,15 @@ impl Pattern {
         match self {
             Self::Exact(text) | Self::Prefix(text) | Self::Below(text) | Self::Suffix(text) => Some(text),
             _ => None,
+        }
+    }
+
+    /// A text with which all matching values begin.
+    pub(super) fn prefix(&self) -> String {
+        match self {
+            Self::Exact(text) | Self::Prefix(text) | Self::Below(text) => text.clone(),
+            Self::Regex(regex) => prefixes::of_regex(regex),
+            Self::Suffix(_) | Self::Present | Self::Network(_) | Self::File(_) => String::new(),
         }
     }
 

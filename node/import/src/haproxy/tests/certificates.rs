@@ -34,14 +34,14 @@ fn issue_until(names: &[&str], end: &Asn1Time) -> [Vec<u8>; 2] {
 }
 
 #[test]
-fn further_certificates_are_copied_under_each_of_their_names() {
+fn further_certificates_are_linked_under_each_of_their_names() {
     let root = tempfile::tempdir().unwrap();
     let directory = root.path().join("certs");
     let [certificate, key] = issue(&["Shop.example", "*.shop.example", "../escape"]);
     fs::create_dir(&directory).unwrap();
     fs::write(directory.join("a.pem"), issue(&["a.example", "old.shop.example"]).concat()).unwrap();
     fs::write(directory.join("b.pem"), certificate).unwrap();
-    fs::write(directory.join("b.pem.key"), &key).unwrap();
+    fs::write(directory.join("b.pem.key"), key).unwrap();
     let text = "listen web\n bind :443 ssl crt /certs/\n server a 10.0.0.1:80\n";
     let mut sources = Sources::new(root.path());
     sources.add(File::decode("haproxy.cfg", text.as_bytes()).unwrap(), None).unwrap();
@@ -52,16 +52,16 @@ fn further_certificates_are_copied_under_each_of_their_names() {
         cluster(&outcome)
             .contains("certificate = \"/certs/a.pem\"\nnames = \"/etc/cygnet/files/certificates\"")
     );
-    let copies =
-        outcome.files.iter().filter_map(|file| Some((file.path.strip_prefix("files/certificates/")?, file)));
-    let copies: Vec<_> =
-        copies.map(|(name, file)| (name, file.private, file.content.ends_with(&key))).collect();
+    let links = outcome.files.iter().filter(|file| file.is_link);
+    let links: Vec<_> = links.map(|file| format!("{}>{}", file.path, file.content.escape_ascii())).collect();
     let expected = [
-        ("_.shop.example.crt", true, true),
-        ("old.shop.example.crt", true, false),
-        ("shop.example.crt", true, true),
+        "_.shop.example.crt>/certs/b.pem",
+        "_.shop.example.key>/certs/b.pem.key",
+        "old.shop.example.crt>/certs/a.pem",
+        "shop.example.crt>/certs/b.pem",
+        "shop.example.key>/certs/b.pem.key",
     ];
-    assert_eq!(copies, expected);
+    assert_eq!(links, expected.map(|link| format!("files/certificates/{link}")));
 }
 
 #[test]

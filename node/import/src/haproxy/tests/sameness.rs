@@ -279,3 +279,20 @@ fn clients_with_and_without_tls_share_a_port() {
     assert!(matches!(&door.routes[..], [all] if all.names.is_empty() && all.service == "web"));
     assert_eq!(door.servers[0].address.to_string(), "localhost:1194");
 }
+
+#[test]
+fn an_inner_hop_to_localhost_gets_the_address_of_its_listener() {
+    for (bind, server) in [
+        ("localhost:8080", "127.0.0.1:8080"),
+        (":8070-8090", "127.0.0.1:8080"),
+        ("[::1]:8080", "[::1]:8080"),
+        ("127.0.0.2:8080", "localhost:8080"),
+    ] {
+        let text = format!(
+            "listen outer\n bind :80\n server inner localhost:8080\nlisten inner\n bind {bind}\n server a 10.0.0.1:80\n"
+        );
+        let outcome = super::import_with(&text, &[]);
+        assert_eq!(losses(&outcome), "", "{bind}");
+        assert!(cluster(&outcome).contains(&format!("address = \"{server}\"")), "{bind}");
+    }
+}

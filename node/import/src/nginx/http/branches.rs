@@ -1,6 +1,8 @@
 //! Follows a variable through `set` and `if`, with which nginx's files combine conditions.
 
-use super::maps::{self, CASES_MAX, Case};
+use cygnet_config::RULES_MAX;
+
+use super::maps::{self, Case};
 use super::rewrite::{self, Condition};
 use super::variables::{self, Constants};
 use crate::nginx::catalog;
@@ -52,7 +54,7 @@ pub(super) fn alternatives(
     if variables::definition(name, scope).is_some() {
         let mut skipped = Vec::new();
         for Case { condition, value } in
-            maps::cases(name, scope, constants).filter(|it| it.len() <= CASES_MAX)?
+            maps::cases(name, scope, constants).filter(|it| it.len() <= RULES_MAX)?
         {
             // Of a value with variables, only its beginning tells that it is not empty.
             let is_known = !value.contains('$') || (operand.is_empty() && !value.starts_with('$'));

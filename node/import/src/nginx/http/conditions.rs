@@ -7,7 +7,7 @@ use ipnet::IpNet;
 
 use super::patterns::{self, PathTest, Pattern};
 use crate::draft::edits::header_value;
-use crate::draft::{Table, Value};
+use crate::draft::{Table, Value, prefixes};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Test {
@@ -35,11 +35,12 @@ impl Test {
             narrow.iter().all(|narrow| wide.iter().any(|wide| includes(wide, narrow)))
         };
         match (self, other) {
+            _ if self == other => true,
             (Self::Hosts(own), Self::Hosts(other)) => all_within(own, other, host_patterns::includes),
             (Self::Methods(own), Self::Methods(other)) => own.iter().all(|method| other.contains(method)),
             (Self::Clients(own), Self::Clients(other)) => all_within(own, other, includes_clients),
             (Self::Path(own), Self::Path(other)) => own.implies(other),
-            _ => self == other,
+            _ => false,
         }
     }
 
@@ -154,6 +155,17 @@ impl Conditions {
 
     pub(super) fn excepted_paths(&self) -> impl Iterator<Item = &PathTest> {
         self.exceptions.iter().filter_map(|test| if let Test::Path(path) = test { Some(path) } else { None })
+    }
+
+    /// The texts with which the tests require the path to begin.
+    pub(super) fn prefixes(&self) -> impl Iterator<Item = String> {
+        self.tests.iter().filter_map(|test| match test {
+            Test::Path(path) => {
+                Some(path.literal().map_or_else(|| prefixes::of_regex(&path.regex()), str::to_owned))
+            }
+            Test::Uri(regex) => Some(prefixes::of_regex(regex)),
+            _ => None,
+        })
     }
 
     /// The conditions on the path alone.

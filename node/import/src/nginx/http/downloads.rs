@@ -40,7 +40,7 @@ pub(super) fn of<'a>(
                 .notes
                 .lost(header.directive, "a download has the headers of the response that has named it");
         }
-        pages::keep(&directory, context);
+        pages::keep(&directory, root.directive, context);
         all.insert(prefix, directory);
     }
     (!all.is_empty()).then(|| Value::map(all))

@@ -186,6 +186,9 @@ fn add_final_matches<'a>(routes: &mut Vec<Route<'a>>, scope: &Scope<'a>, when: &
             add_final_matches(routes, &scope.enter(statement), &when);
         }
     }
+    if !locations.iter().any(|(_, (modifier, _))| modifier.starts_with('~')) {
+        return;
+    }
     // Regular expressions apply outside each `^~`, and again below a longer prefix that has none.
     let finals: Vec<_> =
         prefixes.iter().filter(|(.., is_final)| *is_final).map(|(_, path, _)| *path).collect();

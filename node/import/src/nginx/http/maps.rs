@@ -7,9 +7,7 @@ use super::variables::{self, Constants};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 
-/// Maximum number of cases of an `if`, each of which becomes a rule.
-pub(super) const CASES_MAX: usize = 64;
-/// The same for a location, all of whose rules are repeated for each case.
+/// Maximum number of cases of a location, all of whose rules are repeated for each case.
 const LOCATION_CASES_MAX: usize = 8;
 const VARIABLES_MAX: usize = 2;
 /// nginx's own variable that depends on a header, as a map does.

@@ -10,6 +10,8 @@ use super::proxy::{PASSES, is_plain_path};
 use super::{auth, phases, rewrite};
 use crate::context::Context;
 use crate::draft::Value;
+use crate::input::files::hidden_by_unit;
+use crate::nginx::access;
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
 use crate::report::{Directive, Notes, Severity};
@@ -159,29 +161,20 @@ fn page(statement: &Statement, path: String, context: &mut Context) -> Option<St
     if is_stock {
         return Some(context.draft.file(path.rsplit('/').next().unwrap_or_default(), content));
     }
-    keep(&path, context);
+    keep(&path, statement.directive, context);
     context.draft.local_files.insert(path.clone());
     Some(path)
 }
 
 /// Adds the step for a file or directory that Cygnet reads where nginx did.
-pub(super) fn keep(path: &str, context: &mut Context) {
-    let is_missing = context.files.are_of_this_machine() && !Path::new(path).exists();
-    let step = match ["/home", "/root", "/tmp"].into_iter().find(|hidden| Path::new(path).starts_with(hidden))
-    {
+pub(super) fn keep(path: &str, source: Directive, context: &mut Context) {
+    let verb = if access::note_if_missing(path, source, context) { "Create" } else { "Keep" };
+    context.draft.step(match hidden_by_unit(path) {
         Some(hidden) => {
-            format!(
-                "Move {path} on each node, and change its path in the result: the systemd unit hides {hidden}."
-            )
+            format!("Move {path} on each node, and change its path in the result: the systemd unit hides {hidden}.")
         }
-        None if is_missing => {
-            format!(
-                "Create {path} on each node, readable for the user cygnet: unlike nginx, Cygnet refuses a missing directory."
-            )
-        }
-        None => format!("Keep {path} on each node, readable for the user cygnet."),
-    };
-    context.draft.step(step);
+        None => format!("{verb} {path} on each node, readable for the user cygnet."),
+    });
 }
 
 /// Whether a location only holds an `error_page` that comes with nginx.

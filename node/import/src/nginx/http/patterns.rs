@@ -43,7 +43,7 @@ impl Pattern {
     /// The text before the first group, if that group has all the rest of the path.
     pub(super) fn before_rest(&self) -> Option<String> {
         let (prefix, rest) = split_literal(self.0.as_str())?;
-        let inner = rest.strip_prefix('(')?.strip_suffix(")$")?;
+        let inner = if rest == "(.*)" { ".*" } else { rest.strip_prefix('(')?.strip_suffix(")$")? };
         (!inner.starts_with('?') && !inner.contains(')')).then_some(prefix)
     }
 

@@ -3,7 +3,7 @@
 //! nginx attaches a limit or a header to a location, whereas a policy has conditions of its own. So each rule is tagged with
 //! its [`Effect`]s, and a policy is written only if conditions exist that select exactly the tagged rules.
 
-use cygnet_config::POLICIES_MAX;
+use cygnet_config::{LIST_ENTRIES_MAX, POLICIES_MAX};
 
 use super::patterns::PathTest;
 use super::rules::{self, Action, Rule};
@@ -79,16 +79,17 @@ impl Effect {
             return None;
         }
         let mut exceptions = Vec::new();
-        for (position, rule) in rules.iter().enumerate() {
-            if self.applies_to(&rule.action) || self.is_moot_for(&rule.action) {
-                continue;
+        let mut earlier = Vec::new();
+        for rule in rules {
+            if self.applies_to(&rule.action) {
+                earlier.push(&rule.when);
+            } else if !self.is_moot_for(&rule.action) {
+                // The exception would also free the requests that an earlier rule takes.
+                if earlier.iter().any(|other| other.overlaps(&rule.when)) {
+                    return None;
+                }
+                exceptions.push(self.exception(rule)?);
             }
-            // The exception would also free the requests that an earlier rule takes.
-            let mut earlier = rules[..position].iter();
-            if earlier.any(|other| self.applies_to(&other.action) && other.when.overlaps(&rule.when)) {
-                return None;
-            }
-            exceptions.push(self.exception(rule)?);
         }
         with_exceptions(Table::default(), exceptions)
     }
@@ -259,9 +260,14 @@ fn changes_path(rule: &Rule) -> bool {
     is_rewritten(rule) || rule.action.get("try_files").is_some()
 }
 
+/// Whether `rewrite` does more than merge slashes.
 fn is_rewritten(Rule { when, action, .. }: &Rule) -> bool {
-    let own = when.literal_path().and_then(PathTest::literal);
-    action.get("rewrite").is_some_and(|to| action.pattern.is_some() || to.as_str() != own)
+    let own = when.literal_path().and_then(PathTest::literal).unwrap_or("/");
+    let same = match &action.pattern {
+        None => Some(own.to_owned()),
+        Some(pattern) => pattern.before_rest().map(|prefix| format!("{prefix}{{1}}")),
+    };
+    action.get("rewrite").is_some_and(|to| to.as_str() != same.as_deref())
 }
 
 fn selector(rule: &Rule) -> Option<Table> {
@@ -282,7 +288,7 @@ fn grouped(mut exceptions: Vec<Value>) -> Vec<Value> {
         let paths: Vec<String> = exceptions.iter().filter_map(path_of).collect();
         if paths.len() > 1 {
             exceptions.retain(|exception| path_of(exception).is_none());
-            exceptions.push(Value::map([(key, paths)]));
+            exceptions.extend(paths.chunks(LIST_ENTRIES_MAX).map(|part| Value::map([(key, part.to_vec())])));
         }
     }
     exceptions

@@ -1,5 +1,7 @@
 //! The rules of a service before they are written.
 
+use std::ops::{Deref, DerefMut};
+
 use cygnet_config::RULES_MAX;
 
 use super::auth::Auth;
@@ -8,6 +10,7 @@ use super::headers::RequestHeaders;
 use super::patterns::{PathTest, Pattern};
 use super::policies::Effect;
 use crate::draft::edits::Edit;
+use crate::draft::prefixes::PrefixIndex;
 use crate::draft::{Table, Value};
 use crate::report::{Directive, Notes};
 
@@ -117,35 +120,59 @@ impl Rule {
     }
 }
 
-/// The earlier rules that take all requests which meet these conditions. Of far more rules than a service can have, only
-/// the first and the last are compared, which keeps the time linear.
-fn covering<'r>(rules: &'r [Rule], when: &Conditions) -> impl Iterator<Item = &'r Rule> {
-    let (first, rest) = rules.split_at(rules.len().min(RULES_MAX));
-    first.iter().chain(rest.iter().rev().take(RULES_MAX)).filter(|rule| rule.when.covers(when))
+/// The rules of a server while they are written. Their conditions must not change.
+#[derive(Default)]
+pub(super) struct Rules {
+    all: Vec<Rule>,
+    index: PrefixIndex,
 }
 
-/// Whether no request gets past the earlier rules.
-pub(super) fn is_taken(rules: &[Rule], when: &Conditions) -> bool {
-    covering(rules, when).next().is_some()
-}
+impl Deref for Rules {
+    type Target = [Rule];
 
-/// Whether no request gets this far in nginx. Directives behind a stand-in are translated too, to report their losses.
-pub(super) fn is_hidden(rules: &[Rule], when: &Conditions) -> bool {
-    covering(rules, when).any(|rule| !rule.action.is_stand_in)
-}
-
-/// Leaves out the rules behind a stand-in.
-pub(super) fn reachable(rules: Vec<Rule>) -> Vec<Rule> {
-    if !rules.iter().any(|rule| rule.action.is_stand_in) {
-        return rules;
+    fn deref(&self) -> &[Rule] {
+        &self.all
     }
-    let mut reachable = Vec::new();
-    for rule in rules {
-        if !is_taken(&reachable, &rule.when) {
-            reachable.push(rule);
+}
+
+impl DerefMut for Rules {
+    fn deref_mut(&mut self) -> &mut [Rule] {
+        &mut self.all
+    }
+}
+
+impl Rules {
+    pub(super) fn push(&mut self, rule: Rule) {
+        self.index.insert(&rule.when.prefixes().max_by_key(String::len).unwrap_or_default(), self.all.len());
+        self.all.push(rule);
+    }
+
+    /// The rules that take all requests which meet these conditions.
+    fn covering(&self, when: &Conditions) -> impl Iterator<Item = &Rule> {
+        let candidates = self.index.matching(when.prefixes()).into_iter().map(|position| &self.all[position]);
+        candidates.filter(|rule| rule.when.covers(when))
+    }
+
+    /// Whether no request gets past these rules.
+    pub(super) fn take(&self, when: &Conditions) -> bool {
+        self.covering(when).next().is_some()
+    }
+
+    /// Whether no request gets this far in nginx. Directives behind a stand-in are translated too, to report their losses.
+    pub(super) fn hide(&self, when: &Conditions) -> bool {
+        self.covering(when).any(|rule| !rule.action.is_stand_in)
+    }
+
+    /// Leaves out the rules behind a stand-in.
+    pub(super) fn reachable(self) -> Vec<Rule> {
+        let mut reachable = Self::default();
+        for rule in self.all {
+            if !reachable.take(&rule.when) {
+                reachable.push(rule);
+            }
         }
+        reachable.all
     }
-    reachable
 }
 
 /// Merges neighbors that have the same action.

@@ -4,6 +4,7 @@
 //! this module walks through the states of all their automata at once.
 
 use std::collections::{HashSet, VecDeque};
+use std::rc::Rc;
 
 use regex_automata::hybrid::LazyStateID;
 use regex_automata::hybrid::dfa::{Cache, DFA};
@@ -17,6 +18,8 @@ use super::patterns::PathTest;
 
 /// Maximum number of combined states. The locations of real files have a few hundred.
 const STATES_MAX: usize = 20_000;
+/// Maximum number of clauses, each of which can take a search of its own.
+const CLAUSES_MAX: usize = 200;
 
 /// The search has exceeded its limits, so a path may exist.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,7 +37,11 @@ struct Clause {
 
 /// A set of paths.
 #[derive(Clone, Default)]
-pub(super) struct Paths(Vec<Clause>);
+pub(super) struct Paths {
+    clauses: Vec<Clause>,
+    /// The conditions that the path with a suffix must not meet. A server can have thousands, of which few matter.
+    taken: Vec<(Rc<[Conditions]>, String)>,
+}
 
 impl Paths {
     pub(super) fn of(when: &Conditions) -> Self {
@@ -60,13 +67,14 @@ impl Paths {
     }
 
     /// The paths for which nginx selects `route` among `routes`, once `suffix` is appended.
-    pub(super) fn routed_to(self, route: &Route<'_>, routes: &[Route<'_>], suffix: &str) -> Self {
+    pub(super) fn routed_to(mut self, route: &Route<'_>, routes: &[Route<'_>], suffix: &str) -> Self {
         let is_same =
             |other: &Route<'_>| std::ptr::eq(other.statement, route.statement) && other.when == route.when;
         // A named location is not among the routes.
         let position = routes.iter().position(is_same).unwrap_or(0);
         let earlier = routes[..position].iter().filter(|other| other.when.overlaps(&route.when));
-        earlier.fold(self.meeting(&route.when, suffix), |paths, other| paths.with(&other.when, suffix, false))
+        self.taken.push((earlier.map(|other| other.when.only_paths()).collect(), suffix.to_owned()));
+        self.meeting(&route.when, suffix)
     }
 
     /// When in doubt, the set is not empty.
@@ -88,20 +96,36 @@ impl Paths {
     }
 
     fn with_regex(mut self, regex: &str, holds: bool) -> Self {
-        self.0.push(Clause { regexes: vec![(regex.to_owned(), true)], suffix: String::new(), holds });
+        self.clauses.push(Clause { regexes: vec![(regex.to_owned(), true)], suffix: String::new(), holds });
         self
     }
 
     fn with(mut self, when: &Conditions, suffix: &str, holds: bool) -> Self {
         let required = when.paths().map(|test| (test.regex(), true));
         let regexes = required.chain(when.excepted_paths().map(|test| (test.regex(), false))).collect();
-        self.0.push(Clause { regexes, suffix: suffix.to_owned(), holds });
+        self.clauses.push(Clause { regexes, suffix: suffix.to_owned(), holds });
         self
     }
 
     /// One of the shortest paths.
     fn example(&self) -> Result<Option<String>, TooComplex> {
-        let regexes = self.0.iter().flat_map(|clause| &clause.regexes);
+        let mut paths = Self { clauses: self.clauses.clone(), taken: Vec::new() };
+        while let Some(path) = paths.example_of_clauses()? {
+            let taker = self.taken.iter().find_map(|(all, suffix)| {
+                let whole = format!("{path}{suffix}");
+                Some((all.iter().find(|when| when.matches_path(&whole))?, suffix))
+            });
+            let Some((when, suffix)) = taker else { return Ok(Some(path)) };
+            if paths.clauses.len() > CLAUSES_MAX {
+                return Err(TooComplex);
+            }
+            paths = paths.with(when, suffix, false);
+        }
+        Ok(None)
+    }
+
+    fn example_of_clauses(&self) -> Result<Option<String>, TooComplex> {
+        let regexes = self.clauses.iter().flat_map(|clause| &clause.regexes);
         let mut automata = regexes.map(|(regex, _)| Automaton::new(regex)).collect::<Result<Vec<_>, _>>()?;
         let mut classes = HashSet::new();
         let class = |byte| Vec::from_iter(automata.iter().map(|it| it.dfa.byte_classes().get(byte)));
@@ -135,7 +159,7 @@ impl Paths {
     fn judge(&self, automata: &mut [Automaton], states: &[State]) -> Result<Verdict, TooComplex> {
         let mut pairs = automata.iter_mut().zip(states);
         let mut verdict = Verdict::Member;
-        for clause in &self.0 {
+        for clause in &self.clauses {
             let (mut holds, mut always_holds, mut never_holds) = (true, true, false);
             for ((_, wanted), (automaton, state)) in clause.regexes.iter().zip(pairs.by_ref()) {
                 holds &= automaton.matches(*state, &clause.suffix)? == *wanted;
@@ -224,6 +248,15 @@ mod tests {
         assert!(scripts().without(r"\.php(/|$)").is_empty());
         assert!(scripts().matching(r"(?i)\.(css|js)$").is_empty());
         assert_eq!(scripts().matching("^/a/").example(), Ok(Some("/a/.php".to_owned())));
+    }
+
+    #[test]
+    fn only_the_earlier_locations_that_matter_enter_a_search() {
+        let exact = |path: String| Conditions::default().and(Test::Path(PathTest::Exact(path))).unwrap();
+        let earlier = (0..10_000).map(|number| exact(format!("/{number}"))).collect();
+        let paths = Paths { clauses: Vec::new(), taken: vec![(earlier, String::new())] };
+        assert!(paths.clone().matching("^/[0-9]$").is_empty());
+        assert_eq!(paths.matching("^/[1-3x]$").list(4).unwrap(), ["/x"]);
     }
 
     #[test]

@@ -147,10 +147,15 @@ fn site_rules<'a>(
         http.set("rate_status", status, None);
     }
     if own.iter().any(|rule| rule.action.pool.is_some())
-        && let Some(directories) = downloads::of(server.statement, &server.scope, &constants, context)
         && let Some(http) = settings.table_mut("http")
     {
-        http.set("downloads", directories, None);
+        if let Some(directories) = downloads::of(server.statement, &server.scope, &constants, context) {
+            http.set("downloads", directories, None);
+        }
+        // nginx follows `X-Accel-Redirect` to any location, and no file shows whether the servers send it.
+        if own.iter().any(|rule| rule.action.get("files").is_some()) {
+            http.set("public_downloads", true, None);
+        }
     }
     let policies = policies::extract(&mut own, &mut context.notes);
     // Only the default server gets the requests without `Host`.

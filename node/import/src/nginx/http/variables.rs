@@ -3,7 +3,7 @@
 use super::patterns::Pattern;
 use crate::draft::edits::escape;
 use crate::nginx::scope::Scope;
-use crate::nginx::tree::Statement;
+use crate::nginx::tree::{Block, Statement};
 
 /// The values that are the same for all requests of one server on one port.
 #[derive(Clone, Debug)]
@@ -22,7 +22,20 @@ impl Constants {
     /// The text that a variable stands for, which may have further variables.
     fn assigned<'s>(&'s self, name: &str, scope: &Scope<'s>) -> Option<&'s str> {
         let case = self.cases.iter().find(|(known, _)| known == name);
-        case.map(|(_, value)| value.as_str()).or_else(|| assigned(name, scope))
+        case.map(|(_, value)| value.as_str())
+            .or_else(|| assigned(name, scope))
+            .or_else(|| self.mapped(name, scope))
+    }
+
+    /// The value of a `map` of the scheme or the port.
+    fn mapped<'s>(&self, name: &str, scope: &Scope<'s>) -> Option<&'s str> {
+        let map = definition(name, scope).filter(|it| it.name == "map")?;
+        let source =
+            map.arg(0).strip_prefix('$').filter(|it| matches!(*it, "scheme" | "https" | "server_port"))?;
+        let has_patterns = map.block.statements().iter().any(|entry| entry.name.starts_with('~'));
+        let key = self.value(source, scope).filter(|_| !has_patterns)?;
+        let entry = map.block.statements().iter().find(|entry| entry.name.eq_ignore_ascii_case(&key));
+        Some(entry.or(map.block.get("default")).map_or("", |entry| entry.arg(0)))
     }
 
     pub(super) fn value(&self, name: &str, scope: &Scope<'_>) -> Option<String> {
@@ -110,8 +123,7 @@ fn of_request(name: &str, scope: &Scope<'_>) -> Option<String> {
 
 /// Whether `set`, `map` or a similar directive gives the variable a value.
 pub(super) fn is_defined(name: &str, scope: &Scope<'_>) -> bool {
-    let conditional = scope.blocks().flat_map(|block| block.named("if")).map(|it| &it.block);
-    let mut sets = scope.blocks().chain(conditional).flat_map(|block| block.named("set"));
+    let mut sets = scope.blocks().flat_map(|block| block.named("set").chain(block.conditional_sets()));
     sets.any(|set| set.arg(0).strip_prefix('$') == Some(name)) || definition(name, scope).is_some()
 }
 
@@ -156,8 +168,7 @@ fn of_auth_response(name: &str, scope: &Scope<'_>) -> Option<String> {
 /// The value of a variable that is `set` once, and without a condition.
 pub(super) fn assigned<'a>(name: &str, scope: &Scope<'a>) -> Option<&'a str> {
     let sets_name = |set: &&Statement| set.arg(0).strip_prefix('$') == Some(name);
-    let mut conditional =
-        scope.blocks().flat_map(|block| block.named("if")).flat_map(|it| it.block.named("set"));
+    let mut conditional = scope.blocks().flat_map(Block::conditional_sets);
     let sets: Vec<_> = scope.blocks().flat_map(|block| block.named("set")).filter(sets_name).collect();
     match sets[..] {
         [set] if set_by_auth(name, scope).is_none() && !conditional.any(|set| sets_name(&set)) => {

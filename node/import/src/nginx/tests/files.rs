@@ -175,3 +175,41 @@ fn listings_downloads_and_groups_are_translated() {
     let typed = format!("{proxy} types {{ text/plain html; }} location /p/ {{ internal; alias /data/; }}");
     assert!(losses(&import(&["/data/a"], &typed).0)[0].starts_with("types"));
 }
+
+#[test]
+fn a_directory_without_an_index_is_refused_where_nginx_refuses_it() {
+    let php = r"index index.php; location ~ \.php$ { fastcgi_param SCRIPT_FILENAME $request_filename; fastcgi_pass unix:/a; }";
+    for (location, refuses) in [
+        ("", true),
+        ("try_files $uri $uri/ /index.php?$args;", true),
+        ("try_files $uri $uri/ /index.html;", true),
+        ("if (!-e $request_filename) { rewrite ^ /index.php last; }", true),
+        ("if (!-f $request_filename) { rewrite ^ /index.php last; }", false),
+        ("try_files $uri /index.php?$args;", false),
+        ("index index.php /index.php; try_files $uri $uri/ /index.php?$args;", false),
+        ("autoindex on;", false),
+    ] {
+        let (_, site) = import(&["/www/index.php"], &format!("{php} location / {{ {location} }}"));
+        assert_eq!(site.rules.iter().any(|rule| rule.refuse_directories), refuses, "{location}");
+    }
+}
+
+#[test]
+fn a_server_can_name_the_files_of_a_public_location() {
+    let follows = |directives| import(&[], directives).1.http.unwrap().public_downloads;
+    assert!(follows("location /app/ { proxy_pass http://10.0.0.1; }"));
+    assert!(!follows("location / { proxy_pass http://10.0.0.1; }") && !follows(""));
+}
+
+#[test]
+fn a_missing_path_that_would_stop_the_apply_is_reported_with_its_remedy() {
+    let directives =
+        "location / { proxy_pass http://10.0.0.1; } location /a/ { root /tmp/a; } location /b/ { }
+        location /p/ { internal; } location /c/ { auth_basic c; auth_basic_user_file /users; }";
+    let (outcome, _) = import(&[], directives);
+    let missing = outcome.notes.iter().filter_map(|note| note.message.split_once(" does not exist here"));
+    let mut missing: Vec<_> = missing.map(|(path, _)| path).collect();
+    missing.sort_unstable();
+    assert_eq!(missing, ["/tmp/a", "/users", "/www/p"]);
+    assert!(outcome.steps.iter().any(|step| step.starts_with("Create /www/p on each node")));
+}

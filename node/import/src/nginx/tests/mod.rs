@@ -239,12 +239,50 @@ fn secrets_stay_out_of_the_report() {
 
 #[test]
 fn surplus_redirects_become_one_refusal_and_the_other_rules_stay() {
-    let redirects: String =
-        (0..1000).map(|n| format!("location = /r{n} {{ return 301 /n{n}; }}\n")).collect();
+    let redirects: String = (0..cygnet_config::RULES_MAX + 200)
+        .map(|n| format!("location = /r{n} {{ return 301 /n{n}; }}\n"))
+        .collect();
     let (outcome, rules) = rules(&format!("{redirects} location /admin/ {{ deny all; }}"));
     assert!(rules.iter().any(|rule| rule.respond == Some(403)));
     assert_eq!(rules.iter().filter(|rule| rule.respond == Some(501)).count(), 1);
-    assert_eq!(outcome.notes_with(Disposition::Lost).count(), 1000 - (cygnet_config::RULES_MAX - 3));
+    assert_eq!(outcome.notes_with(Disposition::Lost).count(), 203);
+}
+
+#[test]
+fn a_uri_that_repeats_its_location_still_merges_slashes() {
+    for (location, uri, rewrite) in
+        [("/a/", "/a/", Some("/a/")), ("/a", "/a", Some("/a{1}")), ("/a/", "", None), ("= /a", "/a", None)]
+    {
+        let (outcome, rules) = rules(&format!("location {location} {{ proxy_pass http://10.0.0.2{uri}; }}"));
+        let written = rules.iter().find_map(|rule| rule.rewrite.as_ref()).map(ToString::to_string);
+        assert_eq!((written.as_deref(), losses(&outcome)), (rewrite, Vec::new()), "{location} {uri}");
+    }
+}
+
+#[test]
+fn a_map_of_the_scheme_holds_for_the_redirects_of_nginx_too() {
+    let (outcome, _) = import(
+        "map $scheme $socket { https wss://$http_host; default ws://$http_host; }
+         server { add_header A $socket always; location /a/ { proxy_pass http://10.0.0.1; } }",
+    );
+    assert_eq!(losses(&outcome), [""; 0]);
+    assert!(outcome.text("cluster.toml").unwrap().contains("ws://{header.host}"));
+}
+
+#[test]
+fn a_named_location_that_only_a_server_can_reach_is_lost() {
+    let (outcome, _) = rules("location @store { proxy_pass http://10.0.0.2; }");
+    assert!(matches!(&losses(&outcome)[..], [only] if only.contains("X-Accel-Redirect")));
+}
+
+#[test]
+fn a_map_can_have_as_many_redirects_as_a_site_has_rules() {
+    let entries: String = (0..200).map(|n| format!("/old{n} /new{n};\n")).collect();
+    let (outcome, cluster) = import(&format!(
+        "map $uri $new {{ {entries} }} server {{ if ($new) {{ return 301 $new; }} location / {{ proxy_pass http://10.0.0.1; }} }}"
+    ));
+    assert_eq!(losses(&outcome), [""; 0]);
+    assert_eq!(cluster.services[0].rules.iter().filter(|rule| rule.redirect.is_some()).count(), 200);
 }
 
 #[test]

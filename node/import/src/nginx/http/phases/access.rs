@@ -10,7 +10,7 @@ use crate::nginx::http::locations::Route;
 use crate::nginx::http::patterns::PathTest;
 use crate::nginx::http::policies::{Effect, Kind};
 use crate::nginx::http::proxy::PASSES;
-use crate::nginx::http::rules::{self, Action};
+use crate::nginx::http::rules::Action;
 use crate::nginx::http::{limits, maps, responses};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
@@ -30,7 +30,7 @@ impl<'a> Writer<'_, 'a> {
     /// Translates the access and content phases.
     pub(super) fn serve(&mut self, when: &Conditions, route: &Route<'a>, rewritten: Option<&NewPath>) {
         let scope = &route.scope;
-        if rules::is_hidden(&self.rules, when) {
+        if self.rules.hide(when) {
             return;
         }
         if self.serve_cases(when, route, rewritten).is_some() {

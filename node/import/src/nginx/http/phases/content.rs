@@ -7,7 +7,7 @@ use crate::nginx::http::locations::{Kind, Route};
 use crate::nginx::http::patterns::{PathTest, Pattern};
 use crate::nginx::http::proxy::{PASSES, Proxy, Uri};
 use crate::nginx::http::rewrite::Replacement;
-use crate::nginx::http::rules::{self, Action, NOT_TRANSLATED};
+use crate::nginx::http::rules::{Action, NOT_TRANSLATED};
 use crate::nginx::tree::Statement;
 use crate::protection::FORBIDDEN;
 use crate::report::Severity;
@@ -35,7 +35,7 @@ impl<'a> Writer<'_, 'a> {
         logins: &Logins,
     ) {
         let Route { statement, scope, .. } = route;
-        if rules::is_hidden(&self.rules, when) {
+        if self.rules.hide(when) {
             return;
         }
         if let Some(page) = scope.own().any_of(&STATUS_PAGES).pop() {
@@ -114,14 +114,22 @@ impl<'a> Writer<'_, 'a> {
                 new_path.apply(&mut action);
             }
             (_, Some(rewritten)) => rewritten.clone().apply(&mut action),
-            (Some(Uri::Prefix(uri)), None) if uri != prefix => {
-                let Some((narrowed, new_path)) = self.replace_prefix(pass, whole, prefix, &uri) else {
-                    return self.refuse(whole, NOT_TRANSLATED, pass, "the prefix cannot be replaced");
-                };
-                when = narrowed;
-                new_path.apply(&mut action);
-            }
-            _ => {}
+            // Even if the URI changes nothing else, it merges repeated slashes, which takes a `rewrite`.
+            (Some(Uri::Prefix(uri)), None) => match replace_prefix(whole, prefix, &uri) {
+                Some((_, _, Fit::Segments)) | None if uri == prefix => {}
+                Some(_) if uri == prefix && matches!(whole.literal_path(), Some(PathTest::Exact(_))) => {}
+                Some((narrowed, new_path, fit)) => {
+                    match fit {
+                        Fit::Segments => self.context.notes.lost(pass.directive, WHOLE_SEGMENTS),
+                        Fit::Group if uri == "/" => self.context.notes.minor(pass.directive, ONE_SLASH),
+                        Fit::Group | Fit::Exact => {}
+                    }
+                    when = narrowed;
+                    new_path.apply(&mut action);
+                }
+                None => return self.refuse(whole, NOT_TRANSLATED, pass, "the prefix cannot be replaced"),
+            },
+            (None, None) => {}
         }
         if let Some(body) = scope.get("proxy_pass_request_body").filter(|body| body.is_off()) {
             // Only nginx itself has a reason to send requests to the location of an `auth_request`.
@@ -139,39 +147,10 @@ impl<'a> Writer<'_, 'a> {
         self.add(&when, action, &[statement.directive, pass.directive]);
         // If the rule takes only whole segments, the rest must not reach a location that is more open.
         let limit = |route: &Route<'_>| route.scope.get("client_max_body_size").map(|it| it.directive);
-        let is_guarded = *logins != Logins::default()
-            || scope.get("root").is_some()
-            || self.routes.iter().any(|other| limit(other) != limit(route));
-        if is_guarded && when != *whole {
+        let is_guarded = *logins != Logins::default() || scope.get("root").is_some();
+        if when != *whole && (is_guarded || self.routes.iter().any(|other| limit(other) != limit(route))) {
             self.add_not_found(whole, route);
         }
-    }
-
-    /// The conditions and the path with which a rule replaces the location's prefix by the URI of `proxy_pass`.
-    fn replace_prefix(
-        &mut self,
-        pass: &Statement,
-        when: &Conditions,
-        prefix: &str,
-        uri: &str,
-    ) -> Option<(Conditions, NewPath)> {
-        let replacement = Replacement::new(when, prefix, uri)?;
-        if !replacement.is_exact {
-            // nginx also cuts a segment, which takes a group.
-            let pattern =
-                Pattern::new(&format!("{}(.*)", PathTest::Prefix(prefix.to_owned()).regex()), false);
-            if let Some(pattern) = pattern.filter(|pattern| when.capturing(pattern).is_some()) {
-                if uri == "/" {
-                    self.context.notes.minor(pass.directive, ONE_SLASH);
-                }
-                return Some((
-                    when.clone(),
-                    NewPath { to: format!("{uri}{{1}}"), pattern: Some(pattern), script: None },
-                ));
-            }
-            self.context.notes.lost(pass.directive, WHOLE_SEGMENTS);
-        }
-        Some((replacement.when, NewPath::of_prefix(replacement.to)))
     }
 
     /// Continues in the named location of a `try_files`. The logins and the size limit of `origin` still apply.
@@ -213,4 +192,26 @@ impl<'a> Writer<'_, 'a> {
             }
         }
     }
+}
+
+/// How a rule replaces a prefix.
+enum Fit {
+    Exact,
+    /// nginx also cuts a segment, which takes a group.
+    Group,
+    /// The rule takes only the paths in which a segment ends there.
+    Segments,
+}
+
+/// The conditions and the path with which a rule replaces the location's prefix by the URI of `proxy_pass`.
+fn replace_prefix(when: &Conditions, prefix: &str, uri: &str) -> Option<(Conditions, NewPath, Fit)> {
+    let Replacement { when: narrowed, to, is_exact } = Replacement::new(when, prefix, uri)?;
+    if is_exact {
+        return Some((narrowed, NewPath::of_prefix(to), Fit::Exact));
+    }
+    let pattern = Pattern::new(&format!("{}(.*)", PathTest::Prefix(prefix.to_owned()).regex()), false);
+    Some(match pattern.filter(|pattern| when.capturing(pattern).is_some()) {
+        None => (narrowed, NewPath::of_prefix(to), Fit::Segments),
+        pattern => (when.clone(), NewPath { to: format!("{uri}{{1}}"), pattern, script: None }, Fit::Group),
+    })
 }

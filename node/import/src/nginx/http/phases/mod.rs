@@ -19,7 +19,7 @@ use super::locations::{self, Kind, Route};
 use super::patterns::Pattern;
 use super::policies::Effect;
 use super::proxy::{Pools, is_plain_path};
-use super::rules::{self, Action, NOT_TRANSLATED, Rule};
+use super::rules::{Action, NOT_TRANSLATED, Rule, Rules};
 use super::survey::Survey;
 use super::variables::Constants;
 use super::{pages, responses};
@@ -51,7 +51,7 @@ pub(super) fn rules<'a>(
         pools,
         survey,
         context,
-        rules: Vec::new(),
+        rules: Rules::default(),
         is_in_named_location: false,
     };
     if let Some(reject) = scope.enabled("ssl_reject_handshake").filter(|_| constants.is_tls) {
@@ -66,7 +66,7 @@ pub(super) fn rules<'a>(
         locations.iter().for_each(|route| writer.add_location(route));
         writer.serve(when, whole_server, None);
     }
-    rules::reachable(writer.rules)
+    writer.rules.reachable()
 }
 
 struct Writer<'w, 'a> {
@@ -75,7 +75,7 @@ struct Writer<'w, 'a> {
     pools: &'w mut Pools<'a>,
     survey: &'w mut Survey,
     context: &'w mut Context,
-    rules: Vec<Rule>,
+    rules: Rules,
     is_in_named_location: bool,
 }
 
@@ -85,7 +85,7 @@ impl<'w, 'a> Writer<'w, 'a> {
         if !action.serves() {
             sources.iter().for_each(|source| notes.enforced(*source));
         }
-        if rules::is_hidden(&self.rules, when) {
+        if self.rules.hide(when) {
             return;
         }
         let lacks_groups = action.pattern.as_ref().is_some_and(|pattern| when.capturing(pattern).is_none());
@@ -111,7 +111,7 @@ impl<'w, 'a> Writer<'w, 'a> {
 
     fn add_location(&mut self, route: &Route<'a>) {
         let Route { when, statement, scope, .. } = route;
-        if rules::is_hidden(&self.rules, when) {
+        if self.rules.hide(when) {
             return;
         }
         if let Some(internal) = scope.get("internal") {

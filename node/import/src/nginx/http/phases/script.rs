@@ -14,7 +14,7 @@ use crate::nginx::http::locations::{self, Route};
 use crate::nginx::http::patterns::{PathTest, Pattern};
 use crate::nginx::http::proxy::{PASSES, is_plain_path, restores_uri};
 use crate::nginx::http::rewrite::{self, Condition, Replacement};
-use crate::nginx::http::rules::{self, Action, NOT_TRANSLATED};
+use crate::nginx::http::rules::{Action, NOT_TRANSLATED};
 use crate::nginx::http::search::Paths;
 use crate::nginx::http::{branches, limits, survey};
 use crate::nginx::scope::Scope;
@@ -26,7 +26,7 @@ impl<'a> Writer<'_, 'a> {
     pub(super) fn run_rewrites(&mut self, scope: &Scope<'a>, when: &Conditions, route: &Route<'a>) {
         for statement in scope.own().any_of(&["return", "rewrite", "if", "break"]) {
             match &*statement.name {
-                _ if rules::is_hidden(&self.rules, when) => return,
+                _ if self.rules.hide(when) => return,
                 "return" => self.add_return(statement, scope, when, route),
                 "rewrite" if statement.arg(1) == "$request_uri" && restores_uri(scope.own()) => {
                     self.context.notes.not_needed(statement.directive, "Cygnet keeps the encoding of a path");
@@ -110,7 +110,7 @@ impl<'a> Writer<'_, 'a> {
                 Some((name, value)) => self.in_case((&name, &value), run),
                 None => run(self),
             }
-            if !rules::is_taken(&self.rules, &narrowed) {
+            if !self.rules.take(&narrowed) {
                 for inner in statement.block.statements().iter().filter(|inner| inner.name != "rewrite") {
                     self.context.notes.lost(
                         inner.directive,
@@ -402,7 +402,10 @@ impl<'a> Writer<'_, 'a> {
         prefixes: Option<(String, String)>,
     ) -> Option<()> {
         let is_in_location = route.statement.name == "location";
-        let steps = route.statement.block.any_of(&["return", "rewrite", "if"]);
+        // Without a flag, the later steps get the new path.
+        let has_flag = !statement.arg(2).is_empty();
+        let steps =
+            if has_flag { Vec::new() } else { route.statement.block.any_of(&["return", "rewrite", "if"]) };
         let is_or_has_it = |step: &&Statement| {
             std::ptr::eq(*step, statement)
                 || step.block.statements().last().is_some_and(|it| std::ptr::eq(it, statement))
@@ -431,14 +434,11 @@ impl<'a> Writer<'_, 'a> {
             Some((when.clone(), rewritten, true, path, target))
         })?;
         let new_paths = Paths::default().matching(&new_path.regex());
-        // Without a flag, the later steps get the new path.
         let lets_pass = |step: &&Statement| {
             step.name == "rewrite"
                 && new_paths.clone().matching(&PathTest::wider_than(step.arg(0), false).regex()).is_empty()
         };
-        if statement.arg(2).is_empty()
-            && !later.iter().all(|step| lets_pass(step) || route.tests_script(step))
-        {
+        if !later.iter().all(|step| lets_pass(step) || route.tests_script(step)) {
             return None;
         }
         if !stays {
@@ -518,13 +518,14 @@ fn only_adds_headers(statement: &Statement, location: &Route<'_>) -> bool {
         let mut inner = it.block.statements().iter();
         inner.len() > 0 && inner.all(|it| it.name == "add_header" || it.name == "expires")
     };
+    if location.statement.name != "location" || !is_of_headers(statement) {
+        return false;
+    }
     let steps = block.any_of(&["if", "rewrite", "break", "try_files"]);
     let mut later = steps.iter().skip_while(|it| !std::ptr::eq(**it, statement));
     // Any later `if` that holds takes the place of this one.
-    location.statement.name == "location"
-        && !has_uri(block)
+    !has_uri(block)
         && steps.iter().all(|it| it.name == "if" && it.block.any_of(&["rewrite", "break"]).is_empty())
-        && is_of_headers(statement)
         && later.all(|it| is_of_headers(it) || it.block.get("return").is_some())
 }
 

@@ -34,6 +34,7 @@ use crate::nginx::http::policies::{self, Effect};
 use crate::nginx::http::proxy::PASSES;
 use crate::nginx::http::rewrite::Replacement;
 use crate::nginx::http::rules::{Action, NOT_TRANSLATED};
+use crate::nginx::http::search::Paths;
 use crate::nginx::http::{pages, responses};
 use crate::nginx::scope::Scope;
 use crate::nginx::tree::Statement;
@@ -131,7 +132,7 @@ impl<'w, 'a> Writer<'w, 'a> {
                 None => self.add_not_found(when, route),
             };
         };
-        pages::keep(&mapping.directory, self.context);
+        pages::keep(&mapping.directory, root.directive, self.context);
         self.add_steps_of_runner(&mapping.when, &lookup.programs, logins);
         let others = if lookup.finds_index {
             indexes::directories_of_others(self.routes, when, route, rewritten)
@@ -374,7 +375,7 @@ impl<'w, 'a> Writer<'w, 'a> {
         keys.extend(holdings.link_targets(root, notes).map(|targets| ("link_targets", targets)));
         let dot_files = holdings.dot_files();
         keys.extend((!dot_files.is_empty()).then(|| ("dot_files", dot_files.into())));
-        keys.extend(listing(scope, notes).then(|| ("listing", true.into())));
+        keys.extend(bare_directories(root, when, scope, &programs, notes).map(|key| (key, true.into())));
         let mut denials = Vec::new();
         for ending in names.iter().filter_map(|name| name.strip_prefix("{path}")) {
             let is_static =
@@ -590,21 +591,39 @@ impl<'w, 'a> Writer<'w, 'a> {
     }
 }
 
-/// Whether a location lists its directories.
-fn listing(scope: &Scope<'_>, notes: &mut Notes) -> bool {
-    let Some(autoindex) = scope.enabled("autoindex") else { return false };
-    notes.translated(autoindex.directive);
-    if !scope.own().get("try_files").is_none_or(names::tries_index) {
-        return false;
+/// The key that gives a directory without an index the response of nginx, unless it counts as missing there too.
+fn bare_directories(
+    root: &Statement,
+    when: &Conditions,
+    scope: &Scope<'_>,
+    programs: &Programs<'_>,
+    notes: &mut Notes,
+) -> Option<&'static str> {
+    let autoindex = scope.enabled("autoindex").inspect(|it| notes.translated(it.directive));
+    let indexes: Vec<_> = scope.all(&["index"]).into_iter().flat_map(|it| it.args.peek()).collect();
+    // An absolute name is the index of every directory.
+    let has_none = !scope.own().get("try_files").is_none_or(names::tries_index)
+        || indexes.iter().any(|name| name.starts_with('/'))
+        || Paths::of(when).matching("/$").is_empty();
+    if has_none {
+        return None;
     }
-    notes.different(
-        autoindex.directive,
-        "the list has Cygnet's form, and only the entries that the client can fetch",
-    );
-    if let Some(format) = scope.get("autoindex_format").filter(|format| format.arg(0) != "html") {
-        notes.lost(format.directive, "directories are listed in HTML");
+    if let Some(autoindex) = autoindex {
+        let how = "the list has Cygnet's form, and only the entries that the client can fetch";
+        notes.different(autoindex.directive, how);
+        if let Some(format) = scope.get("autoindex_format").filter(|format| format.arg(0) != "html") {
+            notes.lost(format.directive, "directories are listed in HTML");
+        }
+        return Some("listing");
     }
-    true
+    if indexes.iter().any(|name| programs.leaves_to_fallback(name)) {
+        notes.different(
+            root.directive,
+            "a directory without an index gets the fallback instead of status 403",
+        );
+        return None;
+    }
+    Some("refuse_directories")
 }
 
 /// The directives that decide the headers of a file.

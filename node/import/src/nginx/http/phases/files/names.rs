@@ -155,7 +155,7 @@ pub(super) fn judge_slashes(
     let first = candidates(try_files).iter().find(|name| name.starts_with("$uri/"));
     let consequence = match first.map(String::as_str) {
         Some(_) if has_servers => {
-            "a directory with an index is served only with its final slash, and otherwise goes to the named location"
+            "a directory is found only with its final slash, and otherwise goes to the named location"
         }
         None | Some("$uri/") => return,
         Some(_) => "a directory with an index is served after a redirect that adds its slash",

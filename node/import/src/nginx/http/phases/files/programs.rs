@@ -67,6 +67,15 @@ impl Programs<'_> {
         Some((directories, Self { listed: vec![script], below: None, ..self.clone() }))
     }
 
+    /// Whether the fallback takes the place of an index that nginx runs.
+    pub(super) fn leaves_to_fallback(&self, index: &String) -> bool {
+        let runs_everywhere = self.indexes.contains(index) && self.below.is_none();
+        self.fallback.is_some()
+            && scripts::extension(Path::new(index), true).is_some()
+            && !runs_everywhere
+            && !self.refused.contains(index)
+    }
+
     /// A test for the paths that continue after an index. Cygnet would run that index, whereas nginx finds no such file.
     pub(super) fn past_index(&self) -> Option<PathTest> {
         let is_fallback = |script: &String| self.fallback.as_ref().is_some_and(|it| it.path == *script);
@@ -208,8 +217,15 @@ impl<'w, 'a> Writer<'w, 'a> {
         let (stems, name) = ending.strip_prefix('/').map_or(("[^/]$", ending), |name| ("/$", name));
         let directories = Paths::default().matching(stems).routed_to(route, routes, "");
         let whose_index_goes_to = |target: &Route<'a>| directories.clone().routed_to(target, routes, name);
-        let mut targets: Vec<_> = routes.iter().filter(|it| may_get_index(it, route)).collect();
-        targets.retain(|it| !Paths::of(&route.when).matching(stems).meeting(&it.when, name).is_empty());
+        let own_position = routes.iter().position(|it| std::ptr::eq(it.statement, route.statement));
+        // This test needs no other location, so it is quick even beside thousands of them.
+        let may_get = |(position, other): &(usize, &Route<'a>)| {
+            let paths = Paths::of(&route.when).matching(stems).meeting(&other.when, name);
+            let is_earlier = Some(*position) < own_position;
+            may_get_index(other, route, name)
+                && !if is_earlier { paths.missing(&other.when) } else { paths }.is_empty()
+        };
+        let mut targets: Vec<_> = routes.iter().enumerate().filter(may_get).map(|(_, other)| other).collect();
         targets.retain(|it| !whose_index_goes_to(it).is_empty());
         if targets.iter().any(|it| it.is_refusal())
             && index.args.peek().last().is_some_and(|last| last != name)
@@ -239,8 +255,9 @@ impl<'w, 'a> Writer<'w, 'a> {
             self.diverted_by_server().into_iter().filter_map(|it| Conditions::default().and(Test::Path(it)));
         let diverted: Vec<_> = by_server.chain(by_runner).collect();
         // The steps of the server have had the directory already.
+        let of_runner = whose_index_goes_to(runner);
         let is_diverted = diverted.iter().any(|when| {
-            let indexes = whose_index_goes_to(runner).meeting(when, name);
+            let indexes = of_runner.clone().meeting(when, name);
             !if runner.scope.own().get("rewrite").is_some() { indexes } else { indexes.missing(when) }
                 .is_empty()
         });
@@ -253,19 +270,19 @@ impl<'w, 'a> Writer<'w, 'a> {
             };
             below_directory(&path, route).filter(is_run).map(str::to_owned)
         };
-        let few = whose_index_goes_to(runner)
+        let few = of_runner
+            .clone()
             .list(LISTED_MAX)
             .and_then(|all| all.iter().map(|it| script_of(it)).collect::<Option<Vec<_>>>());
         let denials: Option<Vec<_>> = targets.iter().map(|other| denial(other, routes, ending)).collect();
         // A runner may send all scripts but some to the fallback. Then only their directories need an index.
         let exempt = exempt_scripts(runner, programs).filter(|_| diverted.len() == 1 && fixed.is_none());
         let exempt = exempt.and_then(|test| {
-            let rest = whose_index_goes_to(runner).without(&test.regex());
+            let rest = of_runner.clone().without(&test.regex());
             let scripts = Conditions::default().and(Test::Path(test.clone()))?;
             let few = rest.meeting(&scripts, name).list(LISTED_MAX)?;
             let few = few.iter().map(|it| script_of(it)).collect::<Option<Vec<_>>>()?;
-            let is_exact =
-                whose_index_goes_to(runner).matching(&test.regex()).meeting(&diverted[0], name).is_empty();
+            let is_exact = of_runner.clone().matching(&test.regex()).meeting(&diverted[0], name).is_empty();
             is_exact.then_some((test, few))
         });
         match (few, denials, exempt) {
@@ -346,7 +363,7 @@ impl<'w, 'a> Writer<'w, 'a> {
             action.set("fallback", fallback.value());
             notes.minor(
                 source,
-                "the script also gets directories without an index, hidden files, and the methods other than GET and HEAD for any file",
+                "the script also gets hidden files, and the methods other than GET and HEAD for any file",
             );
             // A parameter would hold for the indexes too.
             if programs.keeps_name && programs.indexes.is_empty() {
@@ -395,7 +412,12 @@ fn exempt_scripts(runner: &Route<'_>, programs: &Programs<'_>) -> Option<PathTes
 }
 
 /// Whether a location may get the index of a directory of `first`.
-fn may_get_index(other: &Route<'_>, first: &Route<'_>) -> bool {
+fn may_get_index(other: &Route<'_>, first: &Route<'_>, name: &str) -> bool {
+    if let Some(PathTest::Exact(path)) = other.when.literal_path()
+        && !path.ends_with(name)
+    {
+        return false;
+    }
     let starts = other
         .when
         .literal_path()

@@ -92,7 +92,7 @@ impl<'a> Writer<'_, 'a> {
         };
         let root = if let Some((Mapping { when, directory: files, path }, link_targets)) = local {
             action.keys.extend(link_targets.map(|targets| ("link_targets", targets)));
-            pages::keep(&files, self.context);
+            pages::keep(&files, root_of(route).unwrap_or(statement).directive, self.context);
             action.keys.insert(0, ("files", (&files).into()));
             if path.is_some() && root_of(route).is_some_and(|root| root.name == "alias") {
                 params.entry("SCRIPT_NAME".to_owned()).or_insert_with(|| "{path}".into());
