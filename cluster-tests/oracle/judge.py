@@ -263,6 +263,7 @@ ANNOUNCEMENTS = [
         lambda it: re.search(r"\.php/.*\.php|\.PHP", it.request.path) and becomes("404")(it),
     ),
     Announcement(r"as its `PATH_INFO`", "parameter (path_info|script_name)", is_split_only_now),
+    Announcement(r"that of the fallback", "parameter query_string", lambda it: "/index.php/" in it.request.path),
     Announcement(r"^lost .*has as a fallback", "response header .*"),
     Announcement(r"is not split", "parameter (script_name|path_info)", lambda it: ".php/" in it.request.path),
     Announcement(r"^lost .*request's own query", "parameter query_string"),
