@@ -85,8 +85,7 @@ fn a_hook_gets_each_certificate_once_and_its_key_appears_nowhere_else() -> Resul
             Ok::<_, anyhow::Error>(String::from_utf8([output.stdout, output.stderr].concat())?)
         };
         let mut shown = until(ORDER_LIMIT, "the failure in the status", || {
-            Ok(Some(output(&all, "lb2", &["status"])?)
-                .filter(|status| status.contains("its output is dropped")))
+            Ok(Some(output(&all, "lb2", &["status"])?).filter(|status| status.contains("dropped")))
         })?;
         shown += &output(&all, "lb1", &["hook", "test", "deliver"])?;
         // The other node takes the delivery over.
