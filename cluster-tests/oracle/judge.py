@@ -124,7 +124,7 @@ def keeps_slashes(difference: Difference) -> bool:
 def falls_back(difference: Difference) -> bool:
     """Whether the fallback has got a request for which nginx has found no script or file to send."""
     request, old = difference.request, difference.old
-    names_directory = "." not in request.path and old["outcome"] in ("401", "404")
+    names_directory = "." not in request.path and old["outcome"] in ("301", "401", "403", "404")
     names_other_script = ".php/" in request.path and old["outcome"] == "404"
     is_missed = names_directory or names_other_script or old["outcome"] == "405" or old.get("pool") == SOURCE
     return is_missed and difference.new.get("pool") == FRONT_SCRIPT
@@ -257,6 +257,7 @@ ANNOUNCEMENTS = [
     Announcement(r"whether the script exists", "outcome", moves_login),
     Announcement(r"PHP files", "outcome", had_source),
     Announcement(r"with status 308", "outcome", lambda it: is_directory_redirect(it) and becomes("308")(it)),
+    Announcement(r"without an index count", "outcome", lambda it: is_directory_redirect(it) and is_refused(it)),
     Announcement(
         r"a further script|only resembles",
         "outcome",

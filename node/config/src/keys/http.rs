@@ -314,13 +314,6 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///     downloads = { "/protected" = "/srv/app/private" }
     downloads = static_files::downloads, shape: Some(Shape::AnyOf(&[Shape::TEXTS, Shape::Map(&Shape::Text)]));
 
-    /// Lets `X-Accel-Redirect` also name a file that the client could fetch itself, from a rule with `files`.
-    /// Values: `true` or `false`.
-    /// Applies to: sites, and services with `balance = "request"`.
-    ///
-    ///     public_downloads = true
-    public_downloads = boolean;
-
     /// Limits how many requests one client may send within a period.
     /// Values: `"COUNT/PERIOD"`, with 1 to 10000 requests and a period of 1 s to 1 h.
     /// Applies to: sites, and services with `balance = "request"`.

@@ -240,15 +240,6 @@ pub(crate) const RULE: &[Key<Rule>] = keys! {
     ///     listing = true
     listing = boolean;
 
-    /// Responds with 403 for a directory that has no index.
-    /// Values: `true` or `false`.
-    ///
-    /// Otherwise that directory counts as missing, so its requests get the `fallback`.
-    ///
-    ///     files = "/srv/app/public"
-    ///     refuse_directories = true
-    refuse_directories = boolean;
-
     /// The response if `files` has no such file.
     /// Values: a file below that directory, for paths without an extension and requests that accept `text/html`; or `"servers"`.
     ///

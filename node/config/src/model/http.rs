@@ -66,8 +66,6 @@ pub struct Http {
     pub pages: BTreeMap<u16, PathBuf>,
     /// The directories from which a server can have a file sent, by the path that stands for each in its header.
     pub downloads: BTreeMap<String, PathBuf>,
-    /// Whether that header can also name the files that the client could fetch itself.
-    pub public_downloads: bool,
     /// The request rate limit for each client.
     pub request_rate: Option<ClientRate>,
     /// The status of a request beyond any `request_rate`.
@@ -145,7 +143,6 @@ impl Default for Http {
             merge_slashes: false,
             pages: BTreeMap::new(),
             downloads: BTreeMap::new(),
-            public_downloads: false,
             request_rate: None,
             rate_status: 429,
             max_body: None,

@@ -46,8 +46,6 @@ pub struct Rule {
     pub dot_files: Vec<String>,
     /// Whether a directory without an index gets a list of its entries.
     pub listing: bool,
-    /// Whether it gets status 403 instead.
-    pub refuse_directories: bool,
     /// The response if there is no such file; `None` for status 404.
     pub fallback: Option<Fallback>,
     /// The scripts that run on the rule's servers, over FastCGI.

@@ -73,10 +73,6 @@ fn refuse_contradictions(section: &Section<'_>, rule: &Rule, report: &mut Report
             section.fault(report, other, Fault::new(what, "remove one of the two"));
         }
     }
-    if rule.listing && rule.refuse_directories {
-        let what = "a directory cannot be both listed and refused";
-        section.fault(report, "refuse_directories", Fault::new(what, "remove this, or `listing`"));
-    }
     let requirements = [
         ("status", "redirect"),
         ("text", "respond"),
@@ -87,7 +83,6 @@ fn refuse_contradictions(section: &Section<'_>, rule: &Rule, report: &mut Report
         ("link_targets", "files"),
         ("dot_files", "files"),
         ("listing", "files"),
-        ("refuse_directories", "files"),
     ];
     let of_static_files = [("fallback", "files"), ("try_files", "files")];
     let requirements =

@@ -316,8 +316,6 @@ fn dot_files_and_downloads_are_plain_names_and_directories() {
         );
     }
     assert_refused(&site("rule = [{ path = '/a', listing = true }]"), "no effect without `files`");
-    let both = "rule = [{ files = '/srv', listing = true, refuse_directories = true }]";
-    assert_refused(&site(both), "both listed and refused");
     assert_refused(&site("http.downloads = { a = '/srv' }"), "begin it with `/`");
     assert_refused(&site("http.downloads = { '/a' = '/srv', '/a/' = '/mnt' }"), "two directories");
     assert_eq!(parsed(&site("http.downloads = ['/srv/']")), parsed(&site("http.downloads.'/srv' = '/srv'")));

@@ -154,7 +154,8 @@ fn site_rules<'a>(
         }
         // nginx follows `X-Accel-Redirect` to any location, and no file shows whether the servers send it.
         if own.iter().any(|rule| rule.action.get("files").is_some()) {
-            http.set("public_downloads", true, None);
+            let how = "an `X-Accel-Redirect` to a location that is not `internal` gets status 502";
+            context.notes.minor(server.statement.directive, how);
         }
     }
     let policies = policies::extract(&mut own, &mut context.notes);

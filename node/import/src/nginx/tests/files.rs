@@ -177,28 +177,21 @@ fn listings_downloads_and_groups_are_translated() {
 }
 
 #[test]
-fn a_directory_without_an_index_is_refused_where_nginx_refuses_it() {
+fn the_report_says_where_a_script_gets_a_directory_that_nginx_refuses() {
     let php = r"index index.php; location ~ \.php$ { fastcgi_param SCRIPT_FILENAME $request_filename; fastcgi_pass unix:/a; }";
-    for (location, refuses) in [
-        ("", true),
+    for (location, is_reported) in [
+        ("", false),
         ("try_files $uri $uri/ /index.php?$args;", true),
-        ("try_files $uri $uri/ /index.html;", true),
         ("if (!-e $request_filename) { rewrite ^ /index.php last; }", true),
         ("if (!-f $request_filename) { rewrite ^ /index.php last; }", false),
         ("try_files $uri /index.php?$args;", false),
         ("index index.php /index.php; try_files $uri $uri/ /index.php?$args;", false),
         ("autoindex on;", false),
     ] {
-        let (_, site) = import(&["/www/index.php"], &format!("{php} location / {{ {location} }}"));
-        assert_eq!(site.rules.iter().any(|rule| rule.refuse_directories), refuses, "{location}");
+        let (outcome, _) = import(&["/www/index.php"], &format!("{php} location / {{ {location} }}"));
+        let has_note = outcome.notes.iter().any(|note| note.message.contains("instead of status 403"));
+        assert_eq!(has_note, is_reported, "{location}");
     }
-}
-
-#[test]
-fn a_server_can_name_the_files_of_a_public_location() {
-    let follows = |directives| import(&[], directives).1.http.unwrap().public_downloads;
-    assert!(follows("location /app/ { proxy_pass http://10.0.0.1; }"));
-    assert!(!follows("location / { proxy_pass http://10.0.0.1; }") && !follows(""));
 }
 
 #[test]

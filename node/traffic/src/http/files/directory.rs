@@ -28,8 +28,7 @@ pub struct Directory {
     try_files: Vec<TryFile>,
     media_types: BTreeMap<String, String>,
     dot_files: Vec<String>,
-    /// The role of a directory without an index, unless it counts as missing.
-    pub bare_directory: Option<Role>,
+    has_listing: bool,
     /// The `fallback`, if it is a static file.
     pub fallback: Option<PathBuf>,
     scripts: ScriptList,
@@ -129,8 +128,6 @@ pub enum Role {
     Index,
     /// This is the directory itself, whose entries are listed.
     Listing,
-    /// This is the directory itself, which gets status 403.
-    Refused,
     Fallback {
         depends_on_accept: bool,
     },
@@ -162,10 +159,7 @@ impl Directory {
             try_files,
             media_types: rule.media_types.clone(),
             dot_files: rule.dot_files.clone(),
-            bare_directory: rule
-                .listing
-                .then_some(Role::Listing)
-                .or(rule.refuse_directories.then_some(Role::Refused)),
+            has_listing: rule.listing,
             fallback,
             scripts: ScriptList::of(rule),
             sources: Sources::new(rule.scripts.iter().filter_map(ScriptPattern::extension), is_any_language),
@@ -335,8 +329,10 @@ impl Directory {
     }
 
     fn listing(&self, path: &[u8]) -> Option<Candidate> {
-        let role = self.bare_directory.filter(|_| self.may_be_directory(path))?;
-        Some(Candidate { path: self.relative(path)?, role, usage: Usage::Send })
+        if !self.has_listing || !self.may_be_directory(path) {
+            return None;
+        }
+        Some(Candidate { path: self.relative(path)?, role: Role::Listing, usage: Usage::Send })
     }
 
     /// An application that removes final slashes would undo the redirect to a directory forever.

@@ -19,7 +19,7 @@ use super::script_call::script_call;
 use super::variables::Variables;
 use super::{Denial, FileRequest, Forward, Output, Request, Resources, Target};
 use crate::hash::hash_of_bytes;
-use crate::http::files::{Directory, Role, Script, Usage, Wanted};
+use crate::http::files::{Directory, Script, Usage, Wanted};
 use crate::http::message::CheckedHeaders;
 
 #[derive(Debug)]
@@ -335,12 +335,10 @@ impl<T: Target> Handling<T> {
     ) -> Result<FileRequest, Denial> {
         let mut wanted = self.wanted(files, variables, scratch)?;
         if !is_read(variables.request) {
-            if wanted.candidates.iter().all(|candidate| candidate.usage == Usage::Send) {
+            wanted.candidates.retain(|candidate| candidate.usage != Usage::Send);
+            if wanted.candidates.is_empty() {
                 return Err(Denial::NotReadOnly);
             }
-            wanted
-                .candidates
-                .retain(|candidate| candidate.usage != Usage::Send || candidate.role == Role::Refused);
         }
         let has_servers = files.directory.has_servers;
         Ok(FileRequest { root: Arc::clone(&files.root), wanted, has_servers, permitted: None })

@@ -19,7 +19,7 @@ pub struct Listed<'a> {
 
 /// The logins of a listing's client, and the buffers for the decisions on its entries.
 pub struct Viewer {
-    pub(super) history: History,
+    history: History,
     target: Vec<u8>,
     scratch: Scratch,
 }

@@ -36,7 +36,6 @@ mod permission;
 mod policies;
 mod policy_set;
 mod proxies;
-mod public_download;
 mod reach;
 mod request;
 mod response;
@@ -172,7 +171,6 @@ pub struct Rules<T> {
     /// Whether a server of the service has `name_from_host`.
     pub sends_host: bool,
     pub downloads: Option<Box<Downloads>>,
-    has_public_downloads: bool,
 }
 
 impl<T: Target> Rules<T> {
@@ -230,7 +228,6 @@ impl<T: Target> Rules<T> {
                 .any(|rule| rule.runs_scripts() && rule.service.is_none()),
             rate_status: http.rate_status,
             downloads: Downloads::of(http).map(Box::new),
-            has_public_downloads: http.public_downloads,
             policies: Policies::new(service, &targets, resources).map(Box::new),
             sends_host: all_servers(service)
                 .filter_map(|server| server.tls.as_ref())

@@ -160,7 +160,6 @@ pub fn explain(config: &ClusterConfig, query: &Query<'_>) -> Result<Explanation,
             Action::Serve(FileRequest { root, wanted, has_servers, .. }, response) => {
                 let shown = |file: &Candidate| match file.role {
                     Role::Listing => format!("the listing of {}", root.join(&file.path).display()),
-                    Role::Refused => format!("403 for a directory {}", root.join(&file.path).display()),
                     _ => root.join(&file.path).display().to_string(),
                 };
                 found.files = wanted.candidates.iter().map(shown).collect();

@@ -223,7 +223,7 @@ impl Exchange {
             match step {
                 Step::Yield(progress) => return progress,
                 Step::Decide => self.enter(State::Routing, local),
-                Step::Download => self.begin_download(client, local),
+                Step::Download => self.begin_download(local),
                 Step::Fail(fault) => self.enter_error(fault, local),
                 Step::End(progress) => {
                     self.enter(State::Ended(progress), local);
@@ -297,9 +297,10 @@ impl Exchange {
     }
 
     /// Sends the file that the server has named.
-    fn begin_download(&mut self, client: &impl ClientFacts, local: &mut WorkerLocal) {
+    fn begin_download(&mut self, local: &mut WorkerLocal) {
         let tx = &mut self.tx;
-        let Some(file) = tx.named_file(client, local.now) else {
+        let named = tx.route.as_ref().zip(tx.responder.download.as_ref());
+        let Some(file) = named.and_then(|(route, download)| route.file_of(download)) else {
             return self.fail(FILE_NOT_SENT, End::new(By::Server, Phase::Response), local);
         };
         // The conditions and the range are those of the client's head, and not of the one for the server.

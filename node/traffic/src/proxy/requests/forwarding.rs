@@ -320,7 +320,7 @@ impl Forwarding {
         }
         if let Some(response) = tx.responder.discarded.take() {
             if tx.responder.download.is_some() {
-                self.hand_over_to_file(tx, response, client, buffers, local);
+                self.hand_over_to_file(tx, response, buffers, local);
             } else {
                 self.retry_after_status(tx, response, client, buffers, local);
             }
@@ -685,18 +685,17 @@ impl Forwarding {
         &mut self,
         tx: &mut Transaction,
         response: Discarded,
-        client: &impl ClientFacts,
         buffers: &mut Buffers,
         local: &mut WorkerLocal,
     ) {
-        if !tx.is_subrequest && tx.named_file(client, local.now).is_some() {
+        let (Some(route), Some(download)) = (&tx.route, &tx.responder.download) else { return };
+        if !tx.is_subrequest && route.file_of(download).is_some() {
             self.record_first_byte(tx, local);
             self.end_discarded(tx, response, buffers, local);
             self.release_server(tx, local);
             self.state = State::Ended(Step::Download);
             return;
         }
-        let (Some(route), Some(download)) = (&tx.route, &tx.responder.download) else { return };
         if let Some(attempt) = &self.attempt {
             let header = download.header.name();
             let file = cygnet_config::shortened(&download.value.escape_ascii().to_string());

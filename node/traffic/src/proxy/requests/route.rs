@@ -17,6 +17,7 @@ use crate::balance::NoServer;
 use crate::clients::Rates;
 use crate::http::Fault;
 use crate::http::fastcgi;
+use crate::http::files::Download;
 use crate::http::message::{BodyLength, ParsedRequest, RequestChanges};
 use crate::http::rules::{self, FileRequest, History, Matched, Origin, Scratch};
 use crate::local_arc::LocalArc;
@@ -157,6 +158,12 @@ impl Route {
 
     pub(super) fn buffers_responses(&self) -> bool {
         self.site.rules.as_ref().is_some_and(|rules| rules.buffers_responses(self.matched.rule))
+    }
+
+    /// The file that a server has named, if it lies in the `downloads` of its service or of the site.
+    pub(super) fn file_of(&self, download: &Download) -> Option<FileRequest> {
+        let mut services = [&self.service, &self.site].into_iter();
+        services.find_map(|service| service.rules.as_ref()?.downloads.as_ref()?.find(download))
     }
 
     pub(super) fn sticky_key(&self, client: &impl ClientFacts) -> IpAddr {

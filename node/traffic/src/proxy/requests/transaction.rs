@@ -4,17 +4,16 @@ use std::time::Duration;
 
 use cygnet_base::time::Time;
 
-use super::client::ClientFacts;
 use super::handle::Owner;
 use super::outgoing::{Outgoing, recycle};
 use super::responder::{Addressee, Responder};
-use super::route::{Route, for_rules};
+use super::route::Route;
 use super::sink::{Progress, ResponseSink};
 use super::trace::Trace;
 use crate::ending::End;
 use crate::http::Fault;
 use crate::http::message::{ParsedRequest, RequestFacts};
-use crate::http::rules::{FileRequest, History, Request};
+use crate::http::rules::History;
 use crate::outcome::Outcome;
 use crate::plan::ServicePlan;
 use crate::proxy::disk::spool::SpooledBody;
@@ -120,21 +119,6 @@ impl Transaction {
 
     pub(super) fn request(&self) -> ParsedRequest<'_> {
         ParsedRequest { head: &self.head, facts: self.facts }
-    }
-
-    /// The file that a server has named, if it lies in the `downloads` of its service or of the site, or is public.
-    pub(super) fn named_file(&mut self, client: &impl ClientFacts, now: Time) -> Option<FileRequest> {
-        let route = self.route.as_ref()?;
-        let download = self.responder.download.as_deref()?;
-        let mut services = [&route.service, &route.site].into_iter();
-        services.find_map(|service| service.rules.as_ref()?.downloads.as_ref()?.find(download)).or_else(
-            || {
-                let parsed = ParsedRequest { head: &self.head, facts: self.facts };
-                let request = Request { origin: route.origin, ..for_rules(parsed, client, &self.history) };
-                let named = (download, &mut self.responder.edits);
-                route.site.rules.as_ref()?.public_download(&route.site, (&request, route.matched), named, now)
-            },
-        )
     }
 
     pub(super) fn service(&self) -> Option<&ServicePlan> {

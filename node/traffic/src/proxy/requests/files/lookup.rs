@@ -31,7 +31,7 @@ pub(super) const LOCATE: OFlags = OFlags::PATH.union(OFlags::CLOEXEC).union(OFla
 
 pub(super) enum Entry {
     File(Found),
-    /// A directory that is to be listed or refused.
+    /// A directory that is to be listed.
     Directory(Box<FoundDirectory>),
     /// The value for the request's history.
     Script(Box<(Arc<Directory>, Script)>),
@@ -131,7 +131,7 @@ impl<'a> Root<'a> {
     fn find(&self, wanted: &Wanted) -> io::Result<Option<Entry>> {
         for candidate in &wanted.candidates {
             let entry = match candidate.usage {
-                Usage::Send if matches!(candidate.role, Role::Listing | Role::Refused) => {
+                Usage::Send if candidate.role == Role::Listing => {
                     self.open_directory(&candidate.path, wanted)?.map(Entry::Directory)
                 }
                 Usage::Send => self.load(candidate, wanted)?.map(Entry::File),

@@ -19,7 +19,7 @@ use super::sink::{Progress, ResponseSink};
 use super::transaction::{Step, Transaction};
 use crate::ending::{By, End, Phase};
 use crate::http::Fault;
-use crate::http::files::{Role, Script, Selected, Wanted, directory_redirect};
+use crate::http::files::{Script, Selected, Wanted, directory_redirect};
 use crate::http::rules::FileRequest;
 use crate::outcome::Outcome;
 use crate::proxy::disk::{OpenFile, Reader, STALL_TIMEOUT, Spliced, Task};
@@ -32,7 +32,6 @@ const NAMES_CHECKED_MAX: usize = 8;
 
 const NOT_FOUND: Fault = Fault { status: 404, reason: "there is no such file" };
 const FORBIDDEN: Fault = Fault { status: 403, reason: "the file is not readable" };
-const NO_INDEX: Fault = Fault { status: 403, reason: "the directory has no index" };
 const UNAVAILABLE: Fault = Fault { status: 503, reason: "the files are unavailable" };
 
 pub(super) struct Serving {
@@ -90,14 +89,6 @@ impl Serving {
                     let names = found.place.names();
                     local.disk.discard(&self.root, found);
                     refer_to_rules(names, Vec::new(), tx)
-                }
-                Some(Ok(Some(Entry::Directory(found))))
-                    if found.place.wanted.directory.bare_directory == Some(Role::Refused)
-                        && has_final_slash(tx) =>
-                {
-                    local.disk.discard(&self.root, found);
-                    tx.outcome = Some(Outcome::NotFound);
-                    Ok(tx.fail(NO_INDEX, End::new(By::LocalResponse, Phase::Request)))
                 }
                 Some(Ok(Some(Entry::Directory(found)))) => {
                     self.list(found, tx, local).map(|()| self.advance(tx, sink, client, buffers, local))
@@ -162,7 +153,8 @@ impl Serving {
         tx: &mut Transaction,
         local: &mut WorkerLocal,
     ) -> Result<(), FileFailure> {
-        if !has_final_slash(tx) {
+        if !tx.request().target().split(|byte| *byte == b'?').next().is_some_and(|path| path.ends_with(b"/"))
+        {
             local.disk.discard(&self.root, found);
             self.redirect_to_directory(tx, local);
             return Ok(());
@@ -272,21 +264,12 @@ impl Serving {
     }
 }
 
-fn has_final_slash(tx: &Transaction) -> bool {
-    tx.request().target().split(|byte| *byte == b'?').next().is_some_and(|path| path.ends_with(b"/"))
-}
-
 /// Has the rules decide again with the names of a file and its copy. It is closed meanwhile, because a login can take long.
 fn refer_to_rules(
     names: Vec<PathBuf>,
     copies: Vec<PathBuf>,
     tx: &mut Transaction,
 ) -> Result<Step, FileFailure> {
-    // They would send the request to its server a second time.
-    if tx.responder.download.is_some() {
-        let cause = "it has a restricted name too";
-        return Err(FileFailure::File(io::Error::new(ErrorKind::PermissionDenied, cause)));
-    }
     if tx.history.files.len() + tx.history.copies.len() >= NAMES_CHECKED_MAX {
         return Err(FileFailure::File(io::Error::other("its links keep changing")));
     }

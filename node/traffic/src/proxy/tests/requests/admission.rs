@@ -69,7 +69,7 @@ const OTHER_KEYS: [(&str, &str); 7] = [
         "service.http",
         "hsts lenient redirect head_timeout cookie cookie_prefix cookie_same_site cookie_domain cookie_secure cookie_scope scheme_header \
          retry retry_statuses response_timeout body_timeout keep_alive max_streams http3 pool_timeout \
-         request_headers response_headers protect refuse_trace merge_slashes rate_status pages downloads public_downloads client_header buffer buffer_responses compress hash_header log_request_headers log_response_headers test",
+         request_headers response_headers protect refuse_trace merge_slashes rate_status pages downloads client_header buffer buffer_responses compress hash_header log_request_headers log_response_headers test",
     ),
     (
         "service.tls",
@@ -78,7 +78,7 @@ const OTHER_KEYS: [(&str, &str); 7] = [
     (
         "service.rule",
         "host path_is path_ends path_regex uri_regex usable_below method header query unless ignore_case rewrite redirect status text file health \
-         first_match precompressed servers on_demand files try_files media_types link_targets dot_files listing refuse_directories fallback scripts fastcgi buffer buffer_responses compress request_headers response_headers",
+         first_match precompressed servers on_demand files try_files media_types link_targets dot_files listing fallback scripts fastcgi buffer buffer_responses compress request_headers response_headers",
     ),
     (
         "service.policy",

@@ -165,7 +165,10 @@ impl Holdings<'_, '_> {
             );
             notes.different(root.directive, doubt);
         }
-        notes.minor(root.directive, "media types and ETags are Cygnet's, unless `media_types` has them");
+        notes.minor(
+            root.directive,
+            "directories without an index count as missing; media types and ETags are Cygnet's, unless `media_types` has them",
+        );
         notes.minor(
             root.directive,
             "methods other than GET and HEAD get status 405 also where no file exists",

@@ -375,7 +375,7 @@ impl<'w, 'a> Writer<'w, 'a> {
         keys.extend(holdings.link_targets(root, notes).map(|targets| ("link_targets", targets)));
         let dot_files = holdings.dot_files();
         keys.extend((!dot_files.is_empty()).then(|| ("dot_files", dot_files.into())));
-        keys.extend(bare_directories(root, when, scope, &programs, notes).map(|key| (key, true.into())));
+        keys.extend(lists_directories(root, when, scope, &programs, notes).then(|| ("listing", true.into())));
         let mut denials = Vec::new();
         for ending in names.iter().filter_map(|name| name.strip_prefix("{path}")) {
             let is_static =
@@ -591,14 +591,14 @@ impl<'w, 'a> Writer<'w, 'a> {
     }
 }
 
-/// The key that gives a directory without an index the response of nginx, unless it counts as missing there too.
-fn bare_directories(
+/// Whether a directory without an index is listed. Otherwise it counts as missing, which is reported if nginx refuses it.
+fn lists_directories(
     root: &Statement,
     when: &Conditions,
     scope: &Scope<'_>,
     programs: &Programs<'_>,
     notes: &mut Notes,
-) -> Option<&'static str> {
+) -> bool {
     let autoindex = scope.enabled("autoindex").inspect(|it| notes.translated(it.directive));
     let indexes: Vec<_> = scope.all(&["index"]).into_iter().flat_map(|it| it.args.peek()).collect();
     // An absolute name is the index of every directory.
@@ -606,7 +606,7 @@ fn bare_directories(
         || indexes.iter().any(|name| name.starts_with('/'))
         || Paths::of(when).matching("/$").is_empty();
     if has_none {
-        return None;
+        return false;
     }
     if let Some(autoindex) = autoindex {
         let how = "the list has Cygnet's form, and only the entries that the client can fetch";
@@ -614,16 +614,15 @@ fn bare_directories(
         if let Some(format) = scope.get("autoindex_format").filter(|format| format.arg(0) != "html") {
             notes.lost(format.directive, "directories are listed in HTML");
         }
-        return Some("listing");
+        return true;
     }
-    if indexes.iter().any(|name| programs.leaves_to_fallback(name)) {
+    if programs.fallback.is_some() {
         notes.different(
             root.directive,
             "a directory without an index gets the fallback instead of status 403",
         );
-        return None;
     }
-    Some("refuse_directories")
+    false
 }
 
 /// The directives that decide the headers of a file.

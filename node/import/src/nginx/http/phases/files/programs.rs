@@ -67,15 +67,6 @@ impl Programs<'_> {
         Some((directories, Self { listed: vec![script], below: None, ..self.clone() }))
     }
 
-    /// Whether the fallback takes the place of an index that nginx runs.
-    pub(super) fn leaves_to_fallback(&self, index: &String) -> bool {
-        let runs_everywhere = self.indexes.contains(index) && self.below.is_none();
-        self.fallback.is_some()
-            && scripts::extension(Path::new(index), true).is_some()
-            && !runs_everywhere
-            && !self.refused.contains(index)
-    }
-
     /// A test for the paths that continue after an index. Cygnet would run that index, whereas nginx finds no such file.
     pub(super) fn past_index(&self) -> Option<PathTest> {
         let is_fallback = |script: &String| self.fallback.as_ref().is_some_and(|it| it.path == *script);
@@ -363,7 +354,7 @@ impl<'w, 'a> Writer<'w, 'a> {
             action.set("fallback", fallback.value());
             notes.minor(
                 source,
-                "the script also gets hidden files, and the methods other than GET and HEAD for any file",
+                "the script also gets directories without an index, hidden files, and the methods other than GET and HEAD for any file",
             );
             // A parameter would hold for the indexes too.
             if programs.keeps_name && programs.indexes.is_empty() {

@@ -126,36 +126,3 @@ fn only_the_listed_directories_are_reachable_and_only_through_a_server() {
     assert_eq!(pair.stand.events_with("cannot read the file for /p/missing"), 1);
     assert_eq!(response(&mut pair.request(&head("GET /p/in", "X-Accel-Redirect: /p/in"))).status(), 404);
 }
-
-#[test]
-fn a_public_download_is_a_file_that_the_client_could_fetch() {
-    let files =
-        [("more/a", "a"), ("more/closed", "secret"), ("more/.env", "secret"), ("more/b.php", "secret")];
-    let (top, _) = downloads(&files);
-    symlink("closed", top.path().join("more/link")).unwrap();
-    let keys = format!(
-        "rule = [{{ path = '/m', files = {:?}, fallback = '/a', response_headers.A = 'b' }}]
-        policy = [{{ path = '/m/closed', deny = true }}]",
-        top.path().join("more")
-    );
-    let named =
-        |pair: &Pair, header: &str| download(pair, &head("POST /", "Transfer-Encoding: chunked"), header);
-    assert_eq!(named(&Pair::new(&keys, false, false), "X-Accel-Redirect: /m/a").status(), 502);
-
-    let pair = Pair::new(&format!("{keys}\nhttp.public_downloads = true"), false, false);
-    let response = named(&pair, "X-Accel-Redirect: /m/%61?x|Content-Disposition: attachment");
-    expect(&response.head, " 200|attachment|a: b");
-    assert_eq!(response.body, "a");
-    for (path, status) in [
-        ("/m/missing", 404),
-        ("/m/.env", 404),
-        ("/m/b.php", 404),
-        ("/m/link", 403),
-        ("/m/closed", 502),
-        ("/m/../key", 502),
-        ("/of/servers", 502),
-    ] {
-        assert_eq!(named(&pair, &format!("X-Accel-Redirect: {path}")).status(), status, "{path}");
-    }
-    assert_eq!(named(&pair, "X-Sendfile: /m/a").status(), 502);
-}

@@ -72,24 +72,6 @@ fn an_index_comes_before_a_listing_and_a_fallback_after_it() {
 }
 
 #[test]
-fn a_refused_directory_gets_403_instead_of_the_fallback() {
-    let top = tree(&["app.html", "docs/index.html", "bare/a"]);
-    for fallback in ["/app.html", "servers"] {
-        let keys =
-            format!("rule = [{{ files = '@/www', refuse_directories = true, fallback = '{fallback}' }}]");
-        let pair = site_in(&top, &keys, false);
-        assert_eq!(
-            ["/bare/", "/docs/", "/bare/a"].map(|path| get(&pair, path, "").status()),
-            [403, 200, 200]
-        );
-        if fallback != "servers" {
-            expect(&get(&pair, "/bare", "").head, " 301|location: ./bare/");
-            assert_eq!(get(&pair, "/route/", "").body, "app.html");
-        }
-    }
-}
-
-#[test]
 fn a_listing_shows_only_what_its_client_could_fetch() {
     let hidden = [
         ".env",
