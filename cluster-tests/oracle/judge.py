@@ -117,6 +117,10 @@ def has_merged_slashes(difference: Difference) -> bool:
     return "//" in difference.request.path and "//" not in difference.new["target"]
 
 
+def keeps_slashes(difference: Difference) -> bool:
+    return "//" in difference.new["target"] and "//" not in difference.old["target"]
+
+
 def falls_back(difference: Difference) -> bool:
     """Whether the fallback has got a request for which nginx has found no script or file to send."""
     request, old = difference.request, difference.old
@@ -235,7 +239,8 @@ ANNOUNCEMENTS = [
     Announcement(r"status 413 only", "outcome", lambda it: it.old["outcome"] == "413"),
     Announcement(r"`Server` header", "response header server", is_missing),
     Announcement(r"error responses get the header too", "response header x-internal"),
-    Announcement(r"paths are not normalized", f"target|{LOCATION}", has_odd_path),
+    Announcement(r"paths are not normalized", LOCATION, has_odd_path),
+    Announcement(r"paths are not normalized", "target", lambda it: has_odd_path(it) and not keeps_slashes(it)),
     Announcement(r"paths are not normalized", ".*", lambda it: "%0A" in it.request.path),
     Announcement(r"paths are not normalized", "outcome", lambda it: has_odd_path(it) and becomes("401")(it)),
     Announcement(r"403 instead of 401", "outcome", lambda it: it.old["outcome"] == "401" and becomes("403")(it)),
@@ -259,6 +264,7 @@ ANNOUNCEMENTS = [
         lambda it: re.search(r"\.php/.*\.php|\.PHP", it.request.path) and becomes("404")(it),
     ),
     Announcement(r"as its `PATH_INFO`", "parameter (path_info|script_name)", is_split_only_now),
+    Announcement(r"that of the fallback", "parameter query_string", lambda it: "/index.php/" in it.request.path),
     Announcement(r"^lost .*has as a fallback", "response header .*"),
     Announcement(r"is not split", "parameter (script_name|path_info)", lambda it: ".php/" in it.request.path),
     Announcement(r"^lost .*request's own query", "parameter query_string"),
@@ -271,6 +277,7 @@ OPENINGS = [
     # The server gets the merged path, which the client could have requested itself.
     Announcement(r"repeated slashes may be merged", LET_IN, has_merged_slashes),
     Announcement(r"script also gets", LET_IN, falls_back),
+    Announcement(r"gets the fallback instead of status 403", LET_IN, lambda it: "." not in it.request.path),
     Announcement(r"the next index may stand", LET_IN, got_index),
     Announcement(r"pass the index to a `return`", LET_IN, got_index),
     Announcement(r"skips a static index", LET_IN, runs_index_for_post),

@@ -290,6 +290,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Applies to: sites, and services with `balance = "request"`.
     ///
     /// Rules and servers then get `//admin` as `/admin`. Otherwise the status is 400 if a rule restricts `/admin`.
+    /// A rule that builds a new path from the request's, as `rewrite` does, merges all of them.
     ///
     ///     merge_slashes = true
     merge_slashes = boolean, inheritable: true;

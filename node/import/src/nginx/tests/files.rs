@@ -175,3 +175,34 @@ fn listings_downloads_and_groups_are_translated() {
     let typed = format!("{proxy} types {{ text/plain html; }} location /p/ {{ internal; alias /data/; }}");
     assert!(losses(&import(&["/data/a"], &typed).0)[0].starts_with("types"));
 }
+
+#[test]
+fn the_report_says_where_a_script_gets_a_directory_that_nginx_refuses() {
+    let php = r"index index.php; location ~ \.php$ { fastcgi_param SCRIPT_FILENAME $request_filename; fastcgi_pass unix:/a; }";
+    for (location, is_reported) in [
+        ("", false),
+        ("try_files $uri $uri/ /index.php?$args;", true),
+        ("if (!-e $request_filename) { rewrite ^ /index.php last; }", true),
+        ("if (!-f $request_filename) { rewrite ^ /index.php last; }", false),
+        ("try_files $uri /index.php?$args;", false),
+        ("index index.php /index.php; try_files $uri $uri/ /index.php?$args;", false),
+        ("autoindex on;", false),
+    ] {
+        let (outcome, _) = import(&["/www/index.php"], &format!("{php} location / {{ {location} }}"));
+        let has_note = outcome.notes.iter().any(|note| note.message.contains("instead of status 403"));
+        assert_eq!(has_note, is_reported, "{location}");
+    }
+}
+
+#[test]
+fn a_missing_path_that_would_stop_the_apply_is_reported_with_its_remedy() {
+    let directives =
+        "location / { proxy_pass http://10.0.0.1; } location /a/ { root /tmp/a; } location /b/ { }
+        location /p/ { internal; } location /c/ { auth_basic c; auth_basic_user_file /users; }";
+    let (outcome, _) = import(&[], directives);
+    let missing = outcome.notes.iter().filter_map(|note| note.message.split_once(" does not exist here"));
+    let mut missing: Vec<_> = missing.map(|(path, _)| path).collect();
+    missing.sort_unstable();
+    assert_eq!(missing, ["/tmp/a", "/users", "/www/p"]);
+    assert!(outcome.steps.iter().any(|step| step.starts_with("Create /www/p on each node")));
+}

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cygnet_config::model::{
-    Algorithm, BasicAuth, Change, Compress, Forwarded, HashOf, HeaderEdit, Http, HttpFile, Rule, Service,
-    Template, Variable,
+    Algorithm, BasicAuth, Change, Compress, Forwarded, HashOf, HeaderEdit, Http, HttpFile, Piece, Rule,
+    Service, Template, Variable,
 };
 use http::StatusCode;
 
@@ -41,6 +41,8 @@ pub(super) struct Handling<T> {
     pub(super) compress: Option<Arc<Compress>>,
     pub(super) forwarded: Forwarded,
     pub(super) uses_captures: bool,
+    /// Whether the rule needs the path without repeated slashes, even if they select no other rule.
+    pub(super) merges_slashes: bool,
     /// Whether a request could gain something by avoiding this rule, or by reaching it under another path.
     pub(super) is_guard: bool,
     pub(super) rewrite: Option<Rewrite>,
@@ -144,6 +146,7 @@ impl<T: Target> Handling<T> {
             forwarded: forwarded(http, of_target.unwrap_or(http)),
             is_guard: is_guard(rule, service, target.as_ref().map(Target::settings)),
             uses_captures: rule.last_capture() > 0,
+            merges_slashes: http.merge_slashes && builds_path(rule),
             rewrite: Rewrite::of(rule),
             rate: rule
                 .request_rate
@@ -386,6 +389,15 @@ fn is_guard(rule: &Rule, own: &Service, target: Option<&Service>) -> bool {
     });
     let serves = rule.files.is_some() || (rule.forwards() && !target.unwrap_or(own).servers.is_empty());
     restricts || target_restricts || !serves
+}
+
+/// Whether a rule puts the request's path, or a part of it, into a new one.
+fn builds_path(rule: &Rule) -> bool {
+    let has_path = |piece: &Piece| matches!(piece, Piece::Variable(Variable::Path | Variable::Rest));
+    rule.rewrite.is_some()
+        || rule.last_capture() > 0
+        || rule.redirect.as_ref().is_some_and(|location| location.0.iter().any(has_path))
+        || rule.fallback_script().is_some_and(|script| script.query.is_some())
 }
 
 fn is_read(request: &Request<'_>) -> bool {

@@ -333,7 +333,11 @@ impl<T: Target> Rules<T> {
         let mut selected = self.admit(request, now).and_then(|()| self.select(request, url, buffer));
         let merged;
         let mut routed = url;
-        if selected == Err(Denial::AmbiguousPath) && url.path.windows(2).any(|pair| pair == b"//") {
+        let wants_merged = match selected {
+            Ok(found) => found.is_some_and(|(position, _)| self.rules[position].1.merges_slashes),
+            Err(denial) => denial == Denial::AmbiguousPath,
+        };
+        if wants_merged && url.path.windows(2).any(|pair| pair == b"//") {
             merged = path::merge_slashes(url.path);
             let merged = Url { path: &merged, is_normalised: true, ..url };
             let of_merged = self.select(request, merged, buffer);
