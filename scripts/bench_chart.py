@@ -21,9 +21,12 @@ LOADS = {
     "site-keep-alive": "HTTP/1.1 request",
     "site-tls": "HTTPS request",
     "site-h2-8": "HTTP/2 request",
+    "site-file-100k": "File of 100 KiB",
+    "site-php": "PHP script",
+    "rest": "At rest",
 }
 CONTENDERS = ["cygnet", "haproxy", "nginx", "pen"]
-UNITS = {"us/request": "µs", "us/conn": "µs", "us/echo": "µs", "ms/GB": "ms per GB"}
+UNITS = {"us/request": "µs", "us/conn": "µs", "us/echo": "µs", "ms/GB": "ms per GB", "% of a core": "% of a core"}
 
 COLUMNS = 3
 MARGIN = 16
@@ -107,13 +110,13 @@ def chart(results: list[Result]) -> str:
     rows = (len(loads) + COLUMNS - 1) // COLUMNS
     width = MARGIN + COLUMNS * PANEL_WIDTH
     height = HEADING_HEIGHT + rows * PANEL_HEIGHT
-    heading = "CPU time of a pair for one operation"
+    heading = "CPU time of a pair for one operation, and at rest"
     elements = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}">',
         f"<title>{heading}</title>",
         f"<style>{STYLE}</style>",
         f'<rect width="{width}" height="{height}" rx="6" class="background"/>',
-        title(MARGIN, MARGIN + 8, heading, "through its virtual address. Shorter is better."),
+        title(MARGIN, MARGIN + 8, heading, "with a virtual address. Shorter is better."),
     ]
     for position, load in enumerate(loads):
         row, column = divmod(position, COLUMNS)

@@ -138,7 +138,6 @@ want_check() {
 
 want_bench() {
     want_lab
-    want wrk have wrk
     want strace have strace
 }
 

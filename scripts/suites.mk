@@ -8,7 +8,9 @@ CAMPAIGNS_BUILD := $(if $(CYGNET_BIN),campaigns,release-lab)
 CAMPAIGNS := $(TARGET)/$(if $(CYGNET_BIN),debug,release)/cygnet-campaigns
 # PEERS=trixie: HAProxy, nginx and Caddy of that Debian suite, and the same OpenSSL for Cygnet.
 WITH_PEERS := $(if $(PEERS),cluster-tests/bench/peers.sh $(PEERS))
-BENCH := CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(WITH_PEERS) $(TARGET)/release/cygnet-bench
+BENCH := CYGNET_BIN=$(CYGNET) $(WITH_PEERS) $(TARGET)/release/cygnet-bench
+# The previous release takes part if its program is given, or if `make bench-previous` has built it.
+WITH_PREVIOUS = $(addprefix CYGNET_OLD_BIN=,$(abspath $(or $(CYGNET_OLD_BIN),$(shell scripts/test/previous-release.sh --release --if-built))))
 
 ##@ Long tests
 
@@ -178,20 +180,26 @@ vagrant-check: release ## the Vagrantfile, and its provisioning in a chroot
 
 ##@ Measurements (PEERS=trixie runs bench* and compare beside Debian 13's peers)
 
-bench: bench-deps $(if $(CYGNET_BIN),,release-lab) ## CPU and memory per operation in a pair, beside other
-## balancers (25 minutes; tables and chart in target/bench)
-	$(if $(CYGNET_BIN),cargo build --release --locked -p cygnet-bench)
-	CYGNET_BIN=$(CYGNET) $(WITH_PEERS) $(if $(ARGS),$(TARGET)/release/cygnet-bench run $(ARGS),\
-		cluster-tests/bench/all.sh $(TARGET)/release/cygnet-bench $(TARGET)/bench)
+bench: bench-build ## CPU and memory of a pair beside other balancers; rewrites
+## the manual's figures (12 minutes; ARGS=--help)
+	@mkdir -p $(TARGET)/bench
+	$(WITH_PREVIOUS) $(BENCH) run --json $(TARGET)/bench/loads.json $(or $(ARGS),--write .)
 
-bench-quick: bench-deps release-lab ## system calls and instructions per operation
+bench-more: bench-build ## latency, many sites and kernel forwarding; rewrites their
+## figures (8 minutes)
+	$(BENCH) latency --write .
+	$(BENCH) sites --write .
+	$(BENCH) forward --write .
+
+bench-quick: bench-build ## wake-ups at rest, and system calls and instructions per
+## operation (ARGS: only the calls, with these options)
+	$(if $(ARGS),,$(BENCH) run --workloads rest --contenders cygnet)
 	$(BENCH) calls $(ARGS)
 	$(if $(ARGS),,$(BENCH) instructions)
 
-bench-instructions: bench-deps $(PROGRAM) ## instructions per request beside HAProxy
+bench-instructions: bench-build ## instructions per request beside HAProxy
 ## (CYGNET_BIN; ARGS="--profiles FOLDER")
-	cargo build --locked -p cygnet-bench
-	CYGNET_BIN=$(CYGNET) $(WITH_PEERS) $(TARGET)/debug/cygnet-bench instructions $(ARGS)
+	$(BENCH) instructions $(ARGS)
 
 compare: $(PROGRAM) campaigns ## everyday events beside HAProxy and nginx; fails if Cygnet
 ## is newly worse (ARGS=--list)
@@ -200,11 +208,14 @@ compare: $(PROGRAM) campaigns ## everyday events beside HAProxy and nginx; fails
 		--write docs/develop/comparison.md $(ARGS)
 
 matrix: bench-deps release-lab ## each fault beside keepalived + HAProxy and ucarp + Pen
-## (50 minutes; ARGS=--spread, --settings or "--runs 3")
+## (50 minutes; ARGS=--spread, --settings or "--runs 3");
+## without ARGS also the limits on time (15 minutes)
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-campaigns matrix --write docs/develop/failure-matrix.md $(ARGS)
-
-bars: bench-deps release-lab ## every published limit, measured (20 minutes)
-	@scripts/test/bars.sh
+ifeq ($(ARGS),)
+	CYGNET_RUNS=20 PROFILE=release TARGETS="--test lab --test campaigns" scripts/test/run.sh
+	CYGNET_RUNS=20 PROFILE=release TEST_ARGS="--run-ignored only pressure:: elections_at_twenty a_hundred_thousand_clients" \
+		scripts/test/run.sh
+endif
 
 ##@ Other builds
 
@@ -238,9 +249,16 @@ campaigns: ## the programs that run chaos, matrix, compare and settings
 	@scripts/deps.sh lab
 	cargo build --locked --workspace --bin cygnet-lab --bin cygnet-campaigns
 
-release-lab: ## the program, lab, campaigns and benchmarks, optimised
+release-lab: ## the program, lab and campaigns, optimised
 	@scripts/deps.sh lab
-	cargo build --release --locked -p cygnet -p cygnet-cluster-tests -p cygnet-campaigns -p cygnet-bench
+	cargo build --release --locked -p cygnet -p cygnet-cluster-tests -p cygnet-campaigns
 
-bench-deps: ## install the peers, wrk, strace and valgrind
+bench-build: bench-deps ## the benchmarks, and the program without CYGNET_BIN
+	cargo build --release --locked -p cygnet-bench $(if $(CYGNET_BIN),,-p cygnet)
+
+bench-previous: ## the previous release, optimised, as a contender of bench
+	@scripts/deps.sh build
+	@scripts/test/previous-release.sh --release
+
+bench-deps: ## install the peers, php-fpm, strace and valgrind
 	@scripts/deps.sh bench $(if $(PEERS),peers)

@@ -1,46 +1,15 @@
-//! The access log of `site-log`: the check that no line is missing, and the cost of Cygnet's log thread.
+//! The access log of `site-log`, and the check that no line is missing.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{BufRead, BufReader, Seek, SeekFrom};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use cygnet_lab::cpu::parse_schedstat;
-use serde::{Deserialize, Serialize};
 
 use super::process::wait_for;
 
 /// How long a proxy may buffer its lines.
 const FLUSH_DEADLINE: Duration = Duration::from_secs(3);
-
-/// CPU time of Cygnet's threads, in nanoseconds.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Threads {
-    pub(super) workers_ns: u64,
-    pub(super) log_ns: u64,
-}
-
-impl Threads {
-    pub(super) fn read(pid: u32) -> Result<Self> {
-        let mut threads = Self::default();
-        for thread in fs::read_dir(format!("/proc/{pid}/task"))? {
-            let folder = thread?.path();
-            // Other threads may end meanwhile.
-            let name = fs::read_to_string(folder.join("comm")).unwrap_or_default();
-            let sum = match name.trim() {
-                "log" => &mut threads.log_ns,
-                name if name.starts_with("worker-") => &mut threads.workers_ns,
-                _ => continue,
-            };
-            *sum += parse_schedstat(&fs::read_to_string(folder.join("schedstat"))?).context("no CPU time")?;
-        }
-        Ok(threads)
-    }
-
-    pub(super) const fn since(self, earlier: Self) -> Self {
-        Self { workers_ns: self.workers_ns - earlier.workers_ns, log_ns: self.log_ns - earlier.log_ns }
-    }
-}
 
 /// Skips the lines that have been written so far.
 pub(super) fn skip(log: &mut File) -> Result<()> {

@@ -6,75 +6,28 @@ use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use cygnet_lab::cpu;
 use serde::{Deserialize, Serialize};
 
-use super::load::kept::Kept;
-use super::load::{Done, Load, Until, datagrams, fresh};
+use super::limits::{self, Measure};
+use super::load::{self, Done, Until};
 use super::measure::Stage;
+use super::peers::Setup;
 use super::process::{Running, find, wait_for};
-use super::sandbox::{self, FRONT};
-use super::workload::Handshake;
-use super::{CallsArgs, Contender, Workload, report};
+use super::workload::{Clients, Protocol};
+use super::{CallsArgs, Contender, Workload, report, sandbox};
 
-/// Persistent connections while requests are counted: enough that most of them share each wait.
-const KEPT_CONNECTIONS: usize = 128;
-/// Requests on all connections together.
-const REQUESTS: u64 = 50 * KEPT_CONNECTIONS as u64;
-/// Connections that are counted, one request each.
-const CONNECTIONS: u64 = 2_000;
-/// Concurrent connections.
-const CONNECTIONS_TOGETHER: usize = 64;
-/// TLS connections that are counted.
-const HANDSHAKES: u64 = 1_000;
-/// Datagrams that are counted.
-const DATAGRAMS: u64 = 10_000;
 /// Operations before the counted ones.
-const WARM_UP: u64 = KEPT_CONNECTIONS as u64;
+const WARM_UP: u64 = 256;
 /// New flows before the counted ones: more than the limit of flows and idle sockets, so that each replaces another.
 const WARM_UP_FLOWS: u64 = 25_000;
 
-/// The loads whose calls are counted.
-pub(super) const LOADS: [Workload; 9] = [
-    Workload::KeepAlive,
-    Workload::Connection,
-    Workload::TlsFullEcdsa,
-    Workload::TlsResume13,
-    Workload::TlsRequest,
-    Workload::UdpEcho,
-    Workload::UdpFlow,
-    Workload::SiteKeepAlive,
-    Workload::SiteTls,
-];
-
-/// System calls that Cygnet may make for an operation.
-const fn most(workload: Workload) -> Option<f64> {
-    match workload {
-        // Two reads and two writes; the rest is waiting, which many requests share, and the node's own clockwork.
-        Workload::KeepAlive | Workload::TlsRequest | Workload::SiteKeepAlive | Workload::SiteTls => Some(4.6),
-        // accept4, socket, the delayed ACK (setsockopt, which saves a segment), its source (two setsockopt,
-        // bind), connect, two registrations, three reads, two writes, a shutdown, two closes: 17; the rest is
-        // epoll_wait, and an accept that finds no client.
-        Workload::Connection => Some(18.0),
-        // One more read and write for the handshake, and the library's own calls (getpid, six times when it generates
-        // keys).
-        Workload::TlsFullEcdsa => Some(27.0),
-        Workload::TlsResume13 => Some(23.0),
-        // Batches: a call is shared by the datagrams that wait.
-        Workload::UdpEcho => Some(3.0),
-        // No further calls: a new flow reuses the socket of one that has ended.
-        Workload::UdpFlow => Some(3.0),
-        _ => None,
-    }
-}
-
-/// Limits on kinds of calls for a request to a site, which the total would hide among the waits. The margins are for
-/// the node's timers, and for connections that the pool still opens.
-const SITE_LIMITS: [(&str, &[&str], f64); 3] = [
-    ("reads", &["read", "readv", "recvfrom", "recvmsg"], 2.1),
-    ("writes", &["write", "writev", "sendto", "sendmsg"], 2.1),
-    ("calls of epoll_ctl", &["epoll_ctl"], 0.05),
+/// The system calls of each kind that has a limit of its own.
+const KINDS: [(Measure, &[&str]); 3] = [
+    (Measure::Reads, &["read", "readv", "recvfrom", "recvmsg"]),
+    (Measure::Writes, &["write", "writev", "sendto", "sendmsg"]),
+    (Measure::EpollCtl, &["epoll_ctl"]),
 ];
 
 /// How long strace may take to attach, and to write its table.
@@ -101,6 +54,11 @@ impl Table {
     }
 }
 
+/// The loads whose calls have a limit.
+pub(super) fn loads() -> Vec<Workload> {
+    Workload::all().into_iter().filter(|workload| limits::of(*workload, Measure::Calls).is_some()).collect()
+}
+
 /// `calls`: all contenders, the tables, the limits.
 pub(super) fn run(args: &CallsArgs) -> Result<ExitCode> {
     find("strace")?;
@@ -112,7 +70,6 @@ pub(super) fn run(args: &CallsArgs) -> Result<ExitCode> {
     }
     let mut failures = Vec::new();
     for &workload in &args.workloads {
-        ensure!(LOADS.contains(&workload), "the calls of {} are not counted", workload.name());
         let mut counted = Vec::new();
         for &contender in args.contenders.iter().filter(|contender| contender.serves(workload)) {
             let arguments =
@@ -129,43 +86,28 @@ pub(super) fn run(args: &CallsArgs) -> Result<ExitCode> {
                 }
             }
         }
-        print!("{}", report::calls(workload, most(workload), &counted, args.all));
+        print!("{}", report::calls(workload, limits::of(workload, Measure::Calls), &counted, args.all));
     }
     Ok(report::verdict(&failures))
 }
 
 fn over_limits(workload: Workload, table: &Table) -> Vec<String> {
-    let total = most(workload).map(|most| ("system calls", table.total(), most));
-    let kinds = SITE_LIMITS
-        .iter()
-        .filter(|_| workload.is_site())
-        .map(|&(kind, names, most)| (kind, names.iter().map(|name| table.per_operation(name)).sum(), most));
-    total
-        .into_iter()
-        .chain(kinds)
-        .filter(|(_, calls, most)| calls > most)
-        .map(|(kind, calls, most)| {
-            format!("Cygnet makes {calls:.2} {kind} under {}; the limit is {most}", workload.name())
-        })
-        .collect()
+    let kinds = KINDS.map(|(kind, names)| (kind, names.iter().map(|name| table.per_operation(name)).sum()));
+    let figures = [(Measure::Calls, table.total())].into_iter().chain(kinds);
+    figures.filter_map(|(measure, calls)| limits::exceeded(workload, measure, calls)).collect()
 }
 
 /// Inside the namespaces: the calls of one contender under one load.
 pub(super) fn count(contender: Contender, workload: Workload) -> Result<Table> {
-    let stage = Stage::set(contender, workload)?;
-    let (mut load, operations): (Box<dyn Load>, u64) = match workload {
-        Workload::KeepAlive | Workload::SiteKeepAlive => {
-            (Box::new(Kept::plain(FRONT, KEPT_CONNECTIONS, &stage.request)?), REQUESTS)
-        }
-        Workload::TlsRequest | Workload::SiteTls => {
-            (Box::new(Kept::tls(KEPT_CONNECTIONS, 1, &stage.request)?), REQUESTS)
-        }
-        Workload::Connection => (Box::new(fresh::plain(FRONT, CONNECTIONS_TOGETHER)), CONNECTIONS),
-        Workload::TlsFullEcdsa => (fresh::tls(Handshake::Full13, CONNECTIONS_TOGETHER)?, HANDSHAKES),
-        Workload::TlsResume13 => (fresh::tls(Handshake::Resumed13, CONNECTIONS_TOGETHER)?, HANDSHAKES),
-        Workload::UdpEcho => (Box::new(datagrams::Datagrams::echo()?), DATAGRAMS),
-        Workload::UdpFlow => (Box::new(datagrams::Datagrams::fresh()?), DATAGRAMS),
-        _ => bail!("the calls of {} are not counted", workload.name()),
+    // With one worker, the number of requests that share a wait is the same on every machine.
+    let (stage, ()) = Stage::set_with(workload, |setup| {
+        Ok((contender.start(&Setup { workers: 1, ..setup.clone() })?, ()))
+    })?;
+    let mut load = load::open(workload, &stage.request)?;
+    let operations = match (workload.clients(), workload.protocol()) {
+        (_, Protocol::Udp) => 10_000,
+        (Clients::Kept, _) => 100 * workload.together() as u64,
+        _ => 1_000,
     };
     load.run(Until::Operations(if workload == Workload::UdpFlow { WARM_UP_FLOWS } else { WARM_UP }))?;
     traced(&stage.proxy, stage.folder(), || load.run(Until::Operations(operations)))
@@ -250,7 +192,7 @@ mod tests {
         assert_eq!(over_limits(Workload::KeepAlive, &table), Vec::<String>::new());
         table.calls.insert("recvfrom".to_owned(), 12_800 + 6_400);
         let failure = over_limits(Workload::KeepAlive, &table).remove(0);
-        assert!(failure.starts_with("Cygnet makes 5.09 system calls under keep-alive"), "{failure}");
+        assert!(failure.starts_with("keep-alive: Cygnet needs 5.09 system calls"), "{failure}");
     }
 
     #[test]

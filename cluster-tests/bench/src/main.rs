@@ -3,19 +3,21 @@
 //! ```text
 //!   load --> proxy 10.99.0.1:8000 --> 10.99.0.11:9000, 10.99.0.12:9000 (one nginx, or echoes for UDP)
 //! ```
-//! The loads of `run` go through the virtual address of a [`pair`]. Memory, system calls, instructions and latency are
-//! measured on a single node in a [`sandbox`], on loopback. Both have fresh namespaces, so that no TIME_WAIT, no
-//! left-over process and no setting of the machine reaches the next load. Rounds are interleaved (A B C D A B C D): a
-//! machine that slows down slows all of them. The measure is CPU time divided by the operations done: on a shared
-//! machine throughput says little, work per CPU second does.
+//! The loads of `run` go through the virtual address of a [`pair`], for all contenders at the same time ([`rounds`]).
+//! Memory, system calls, instructions and latency are measured on a single node in a [`sandbox`], on loopback. Both have
+//! fresh namespaces, so that no TIME_WAIT, no left-over process and no setting of the machine reaches the next load. The
+//! measure is CPU time divided by the operations done: on a shared machine throughput says little, work per CPU second
+//! does.
 
 mod access_log;
-mod bars;
+mod application;
 mod calls;
 mod echo;
 mod forward;
+mod http1;
 mod instructions;
 mod latency;
+mod limits;
 mod load;
 mod markdown;
 mod measure;
@@ -24,9 +26,11 @@ mod origin;
 mod pair;
 mod peers;
 mod process;
+mod publish;
 mod remember;
 mod report;
 mod request;
+mod results;
 mod rounds;
 mod sandbox;
 mod site;
@@ -34,6 +38,7 @@ mod sites;
 mod softirq;
 mod tables;
 mod tls;
+mod websocket;
 mod workload;
 
 use std::process::ExitCode;
@@ -53,7 +58,7 @@ struct Cli {
 
 #[derive(Subcommand, Clone, Debug)]
 enum Command {
-    /// CPU per operation through a pair, and memory per connection, beside the peers; about a quarter of an hour.
+    /// CPU of a pair at rest and per operation, and memory per connection, beside the peers, with limits that fail.
     Run(RunArgs),
     /// System calls per operation: exact, immune to noise, with limits that fail.
     Calls(CallsArgs),
@@ -78,27 +83,23 @@ enum Command {
 
 #[derive(Args, Clone, Debug)]
 struct RunArgs {
-    /// The programs to measure.
+    /// The programs to measure. Name one twice to see the error of the method.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Contender::all())]
     contenders: Vec<Contender>,
-    /// The loads to run.
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Workload::supported())]
+    /// The loads to run; by default, all that the peers support.
+    #[arg(long, value_enum, value_delimiter = ',')]
     workloads: Vec<Workload>,
     /// How often each is measured.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
+    #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
     /// How long each round lasts.
-    #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u64).range(100..=60_000))]
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u64).range(100..=60_000))]
     milliseconds: u64,
-    /// The cores on which the programs run.
-    #[arg(long, value_enum, default_value = "one-core")]
-    placement: pair::Placement,
-    /// Fail when Cygnet misses a bar.
-    #[arg(long)]
-    limit: bool,
     /// Also write every figure to this file, as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<std::path::PathBuf>,
+    #[command(flatten)]
+    target: publish::Target,
 }
 
 #[derive(Args, Clone, Debug)]
@@ -107,7 +108,7 @@ struct CallsArgs {
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Contender::all())]
     contenders: Vec<Contender>,
     /// The loads to run.
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = calls::LOADS)]
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = calls::loads())]
     workloads: Vec<Workload>,
     /// Print every system call of every contender.
     #[arg(long)]

@@ -1,6 +1,7 @@
 //! Markdown tables, in which results are published (docs/develop/benchmarks.md).
 
 use super::Contender;
+use super::results::Spread;
 
 pub(super) fn table(header: &[String], rows: &[Vec<String>]) -> String {
     let line = |cells: &[String]| format!("| {} |\n", cells.join(" | "));
@@ -25,4 +26,15 @@ pub(super) fn table_with_other_builds(header: &[String], rows: Vec<Vec<String>>)
 pub(super) fn number(value: f64) -> String {
     let decimals = [10.0, 100.0].into_iter().filter(|limit| value.abs() < *limit).count();
     format!("{value:.decimals$}")
+}
+
+/// Formats the median of a ratio.
+pub(super) fn ratio(spread: Option<Spread>) -> String {
+    spread.map_or_else(|| "-".to_owned(), |spread| number(spread.median))
+}
+
+/// Formats the median of a ratio, with its lowest and its highest round.
+pub(super) fn ratio_and_spread(spread: Option<Spread>) -> String {
+    let Some(Spread { median, least, most }) = spread else { return "-".to_owned() };
+    format!("{} ({}–{})", number(median), number(least), number(most))
 }

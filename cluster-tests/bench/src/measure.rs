@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
-use super::access_log::Threads;
+use super::load::exchange::Exchange;
 use super::load::http2::Http2Client;
 use super::load::http3::IdleClients;
 use super::load::kept::Kept;
-use super::load::{self, Done, Idle, slow};
+use super::load::{self, Idle, Until, slow};
 use super::memory::{self, Memory};
 use super::peers::Setup;
 use super::process::Running;
@@ -74,50 +74,6 @@ pub(super) enum What {
     Sites,
 }
 
-/// The cost of one round of a load.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Measured {
-    pub(super) done: Done,
-    /// The CPU time of all programs on both nodes.
-    pub(super) programs_ns: u64,
-    /// The CPU time of the ends: the client, the servers, and the kernel's threads for the network.
-    pub(super) ends_ns: u64,
-    /// The part of the ends' time that counts as the nodes', in the unit of the workload. See
-    /// [`charge_ends`](super::report::charge_ends).
-    pub(super) charged: f64,
-    /// The CPU time of the whole machine.
-    pub(super) machine_ns: u64,
-    /// Where Cygnet writes an access log.
-    pub(super) threads: Option<Threads>,
-    /// Where memory is measured, over as many connections as there are operations.
-    pub(super) memory: Option<Memory>,
-}
-
-impl Measured {
-    /// The main figure, in the unit of the workload: the nodes' CPU time per operation, or the memory that a
-    /// connection adds.
-    pub(super) fn value(&self, workload: Workload) -> f64 {
-        match &self.memory {
-            Some(memory) => memory.added_kib(self.done.operations),
-            None => self.programs(workload) + self.charged,
-        }
-    }
-
-    pub(super) fn programs(&self, workload: Workload) -> f64 {
-        workload.cost(self.programs_ns, &self.done)
-    }
-
-    pub(super) fn ends(&self, workload: Workload) -> f64 {
-        workload.cost(self.ends_ns, &self.done)
-    }
-
-    /// The share of the machine's work, 0 to 1, that other programs did.
-    pub(super) fn foreign(&self) -> f64 {
-        let ours = self.programs_ns + self.ends_ns;
-        self.machine_ns.saturating_sub(ours) as f64 / self.machine_ns.max(1) as f64
-    }
-}
-
 /// The inner process: measures, and prints the result.
 pub(super) fn run(args: &MeasureArgs) -> Result<ExitCode> {
     // The measurement changes addresses and settings, so it must never run on the machine itself.
@@ -142,7 +98,7 @@ pub(super) fn print(result: Result<impl Serialize>) -> Result<()> {
 }
 
 /// Measures the memory of one contender in fresh namespaces.
-pub(super) fn memory_in_sandbox(contender: Contender, workload: Workload) -> Result<Measured> {
+pub(super) fn memory_in_sandbox(contender: Contender, workload: Workload) -> Result<Memory> {
     sandbox::measure(&arguments("memory", contender, workload), MEMORY_DEADLINE)
 }
 
@@ -160,8 +116,7 @@ pub(super) struct Stage {
     pub(super) proxy: Running,
     /// The request that the load repeats.
     pub(super) request: Request,
-    /// `None` with UDP, whose servers are our own threads.
-    _origin: Option<Running>,
+    _servers: Vec<Running>,
     folder: tempfile::TempDir,
 }
 
@@ -179,9 +134,9 @@ impl Stage {
         sandbox::prepare()?;
         let folder = tempfile::tempdir().context("cannot make a folder")?;
         let setup = Setup::prepare(workload, folder.path())?;
-        let origin = origin::start_for(workload, folder.path())?;
+        let servers = origin::start(&setup)?;
         let (proxy, more) = start(&setup)?;
-        Ok((Self { proxy, request: setup.request()?, _origin: origin, folder }, more))
+        Ok((Self { proxy, request: setup.request()?, _servers: servers, folder }, more))
     }
 
     pub(super) fn folder(&self) -> &std::path::Path {
@@ -191,49 +146,51 @@ impl Stage {
 
 fn capacity(args: &MeasureArgs) -> Result<u64> {
     let stage = Stage::set(args.contender, args.workload)?;
-    let mut load = load::open(args.workload, &stage.request, stage.folder())?;
-    let done = load::run_once(&mut *load, CAPACITY_TIME)?;
-    done.check(args.workload)?;
+    let done = load::open(args.workload, &stage.request)?.run(Until::Time(CAPACITY_TIME))?;
     Ok(done.operations * 1_000_000 / done.elapsed_us)
 }
 
-fn connection_memory(args: &MeasureArgs) -> Result<Measured> {
+fn connection_memory(args: &MeasureArgs) -> Result<Memory> {
     let stage = Stage::set(args.contender, args.workload)?;
     let (count, request) = (args.workload.together(), &stage.request);
+    let exchange = || Exchange::of(args.workload, request);
     match args.workload {
-        Workload::Idle => idle(&stage, 1, || Kept::plain(sandbox::FRONT, count, request)),
-        Workload::IdleTls => idle(&stage, 1, || Kept::tls(count, OPENERS, request)),
-        Workload::SiteIdle => idle(&stage, count / VISITORS_TOGETHER, || {
-            Kept::plain(sandbox::FRONT, VISITORS_TOGETHER, request)
-        }),
+        Workload::Idle => idle(&stage, 1, || Kept::plain(count, exchange())),
+        Workload::IdleTls => idle(&stage, 1, || Kept::tls(count, OPENERS, exchange())),
+        Workload::SiteIdle => {
+            idle(&stage, count / VISITORS_TOGETHER, || Kept::plain(VISITORS_TOGETHER, exchange()))
+        }
         Workload::SiteIdleTls => {
-            idle(&stage, count / VISITORS_TOGETHER, || Kept::tls(VISITORS_TOGETHER, 2, request))
+            idle(&stage, count / VISITORS_TOGETHER, || Kept::tls(VISITORS_TOGETHER, 2, exchange()))
         }
         Workload::SiteIdleH2 => idle(&stage, count, || Http2Client::load_page(request)),
         Workload::SiteIdleH3 => idle(&stage, 1, || IdleClients::load_pages(count, request)),
-        Workload::SiteSlowUploads => peak(&stage, count, |proxy| slow::uploads(proxy, count)),
-        Workload::SiteSlowDownloads => peak(&stage, count, |proxy| slow::downloads(proxy, count, request)),
+        Workload::SiteSlowUploads => added(&stage, |proxy| Ok((slow::uploads(proxy, count)?, count))),
+        Workload::SiteSlowDownloads => {
+            added(&stage, |proxy| Ok((slow::downloads(proxy, count, request)?, count)))
+        }
         other => bail!("{} measures no memory", other.name()),
     }
 }
 
 /// The memory of the connections that so many calls of `open` make.
-fn idle<C: Idle>(stage: &Stage, batches: usize, open: impl Fn() -> Result<C>) -> Result<Measured> {
-    let before_kib = memory::settled(stage.proxy.pid())?;
-    let mut batches = (0..batches).map(|_| open()).collect::<Result<Vec<_>>>()?;
-    let after_kib = memory::settled(stage.proxy.pid())?;
-    let done = Done { operations: batches.iter().map(|kept| kept.count() as u64).sum(), ..Done::default() };
-    // A proxy that closed idle connections would look small.
-    for kept in &mut batches {
-        kept.repeat().context("an idle connection no longer works")?;
-    }
-    Ok(Measured { done, memory: Some(Memory { before_kib, after_kib }), ..Measured::default() })
+fn idle<C: Idle>(stage: &Stage, batches: usize, open: impl Fn() -> Result<C>) -> Result<Memory> {
+    added(stage, |proxy| {
+        let mut batches = (0..batches).map(|_| open()).collect::<Result<Vec<_>>>()?;
+        let kib = memory::settled(proxy, memory::allocated)?;
+        // A proxy that closed idle connections would look small.
+        for kept in &mut batches {
+            kept.repeat().context("an idle connection no longer works")?;
+        }
+        Ok((kib, batches.iter().map(Idle::count).sum()))
+    })
 }
 
-/// The memory of `count` transfers. `run` gets the proxy's process ID, and returns its peak in KiB.
-fn peak(stage: &Stage, count: usize, run: impl Fn(u32) -> Result<u64>) -> Result<Measured> {
-    let before_kib = memory::settled(stage.proxy.pid())?;
-    let after_kib = run(stage.proxy.pid())?;
-    let done = Done { operations: count as u64, ..Done::default() };
-    Ok(Measured { done, memory: Some(Memory { before_kib, after_kib }), ..Measured::default() })
+/// `run` gets the proxy's process ID, and returns its allocated memory in KiB and the number of its connections.
+fn added(stage: &Stage, run: impl FnOnce(u32) -> Result<(u64, usize)>) -> Result<Memory> {
+    let proxy = stage.proxy.pid();
+    let before_kib = memory::settled(proxy, memory::allocated)?;
+    let base_kib = memory::total(proxy)?;
+    let (after_kib, connections) = run(proxy)?;
+    Ok(Memory { base_kib, each_kib: after_kib.saturating_sub(before_kib) as f64 / connections as f64 })
 }

@@ -1,22 +1,22 @@
 //! The servers behind the proxy for TCP: one nginx with one worker and two addresses, and its expected responses.
 
 use std::fs;
-use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result};
 use cygnet_lab::identity::Identity;
 
-use super::echo;
-use super::load::slow;
+use super::load::exchange::Exchange;
+use super::peers::Setup;
 use super::process::{Alive, Running, find, wait_for};
 use super::request::Request;
-use super::sandbox::{API_SERVER, BACKLOG, SERVERS};
-use super::tls::{self, Client};
-use super::workload::{Front, Handshake, Workload};
+use super::sandbox::{API_SERVER, BACKLOG, FEATURE_SERVER, SERVERS};
+use super::site::features::Feature;
+use super::tls::{self, CIPHERS_13, Client};
+use super::workload::{Handshake, Protocol};
+use super::{application, echo};
 
 /// A file of the servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,22 +75,21 @@ const ECHO: &str =
 const START_DEADLINE: Duration = Duration::from_secs(80);
 /// How long one fetch may take.
 const FETCH_DEADLINE: Duration = Duration::from_secs(5);
-/// Fetches of each document through the proxy before anything is counted: enough for each worker and each server.
-const PROOFS: usize = 4;
 
-/// Starts the servers of a load. Returns their program, unless they are all threads of this one.
-pub(super) fn start_for(workload: Workload, folder: &Path) -> Result<Option<Running>> {
-    if workload == Workload::SiteSlowUploads {
-        slow::start_upload_server()?;
+/// Starts the servers of a load. Returns those that are programs, and not threads of this one.
+pub(super) fn start(setup: &Setup) -> Result<Vec<Running>> {
+    if setup.workload.protocol() == Protocol::Udp {
+        return echo::start().map(|()| Vec::new());
     }
-    match workload.front() {
-        Front::Udp => echo::start().map(|()| None),
-        Front::Tcp | Front::Tls(_) => start(folder).map(Some),
+    let mut servers = vec![start_nginx(setup)?];
+    if let Some(feature) = setup.workload.feature() {
+        servers.extend(application::start(feature, &setup.shared)?);
     }
+    Ok(servers)
 }
 
-/// Starts the servers, and waits until they respond.
-fn start(folder: &Path) -> Result<Running> {
+fn start_nginx(setup: &Setup) -> Result<Running> {
+    let folder = &setup.shared;
     let www = folder.join("www");
     fs::create_dir_all(&www).context("cannot make the documents' folder")?;
     for document in [SMALL, BULK, PAGE, LARGE, DOWNLOAD, TEXT] {
@@ -98,19 +97,18 @@ fn start(folder: &Path) -> Result<Running> {
         fs::write(file, document.content()).context("cannot write a document")?;
     }
     let config = folder.join("origin.conf");
-    fs::write(&config, configuration(folder)).context("cannot write the servers' configuration")?;
+    fs::write(&config, configuration(setup)).context("cannot write the servers' configuration")?;
     let mut origin = Running::start(
         Command::new(find("nginx")?).arg("-c").arg(&config).arg("-e").arg("stderr"),
         &folder.join("origin.log"),
     )?;
     for server in SERVERS {
-        let address = server.parse().context("an address")?;
-        wait_for_response(&mut origin, || fetch(address, SMALL.path, None).map(drop)).context(server)?;
+        wait_until_serving(&mut origin, server, None)?;
     }
     Ok(origin)
 }
 
-/// Waits until both documents come back right from `address`, over TLS if it has an identity, which it must show;
+/// Waits until a document comes back right from `address`, over TLS if it has an identity, which it must show;
 /// `program` must live meanwhile.
 pub(super) fn wait_until_serving(
     program: &mut dyn Alive,
@@ -118,18 +116,7 @@ pub(super) fn wait_until_serving(
     identity: Option<&Identity>,
 ) -> Result<()> {
     let address: SocketAddr = address.parse().context("an address")?;
-    wait_for_response(program, || fetch(address, SMALL.path, identity).map(drop))
-        .with_context(|| address.to_string())?;
-    for document in [SMALL, BULK] {
-        let (path, content) = (document.path, document.content());
-        for _ in 0..PROOFS {
-            ensure!(
-                fetch(address, path, identity)? == content,
-                "{address}: {path} is not what the server has"
-            );
-        }
-    }
-    Ok(())
+    wait_for_response(program, || fetch(address, identity)).with_context(|| address.to_string())
 }
 
 /// Repeats `request` until it succeeds; `program` must live meanwhile.
@@ -146,29 +133,34 @@ pub(super) fn wait_for_response(program: &mut dyn Alive, request: impl Fn() -> R
     }
 }
 
-/// Gets one document over a connection of its own.
-fn fetch(address: SocketAddr, path: &'static str, identity: Option<&Identity>) -> Result<Vec<u8>> {
-    let stream = TcpStream::connect_timeout(&address, FETCH_DEADLINE).context("connect")?;
+/// Gets the small document over a connection of its own.
+fn fetch(address: SocketAddr, identity: Option<&Identity>) -> Result<()> {
+    let exchange = Exchange::get(&Request::bare(SMALL.path).closing(), SMALL);
+    let mut stream = TcpStream::connect_timeout(&address, FETCH_DEADLINE).context("connect")?;
     stream.set_read_timeout(Some(FETCH_DEADLINE)).context("time limit")?;
-    let Some(identity) = identity else { return get(stream, path) };
-    let stream = Client::new(Handshake::Full13)?.connect(stream)?;
+    let Some(identity) = identity else { return exchange.run(&mut stream) };
+    let mut stream = Client::new(Handshake::Full13)?.connect(stream)?;
     tls::presented(&stream, &identity.certificate)?;
-    get(stream, path)
+    exchange.run(&mut stream)
 }
 
-fn get(mut stream: impl Read + Write, path: &'static str) -> Result<Vec<u8>> {
-    stream.write_all(Request::bare(path).closing().text().as_bytes()).context("send")?;
-    let mut response = Vec::new();
-    stream.read_to_end(&mut response).context("receive")?;
-    let head = response.windows(4).position(|window| window == b"\r\n\r\n").context("no HTTP response")?;
-    if !response.starts_with(b"HTTP/1.1 200 ") {
-        bail!("answer: {}", String::from_utf8_lossy(&response[..response.len().min(40)]));
-    }
-    Ok(response.split_off(head + 4))
-}
-
-fn configuration(folder: &Path) -> String {
-    let folder = folder.display();
+fn configuration(setup: &Setup) -> String {
+    let folder = setup.shared.display();
+    let tls_server = match (setup.workload.feature(), &setup.identity) {
+        (Some(Feature::TlsServer), Some(identity)) => format!(
+            "    server {{
+        listen {FEATURE_SERVER} ssl backlog={BACKLOG};
+        ssl_certificate {file};
+        ssl_certificate_key {file};
+        ssl_protocols TLSv1.3;
+        ssl_conf_command Ciphersuites {CIPHERS_13};
+        location /feature/ {{ alias {folder}/www/; }}
+    }}
+",
+            file = identity.joint_file.display()
+        ),
+        _ => String::new(),
+    };
     let listen: String = SERVERS
         .iter()
         .chain([&API_SERVER])
@@ -197,7 +189,7 @@ http {{
     fastcgi_temp_path {folder}/fastcgi;
     uwsgi_temp_path {folder}/uwsgi;
     scgi_temp_path {folder}/scgi;
-    server {{
+{tls_server}    server {{
 {listen}        root {folder}/www;
         error_page 404 = @echo;
         log_not_found off;

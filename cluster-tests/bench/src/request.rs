@@ -16,7 +16,7 @@ const BROWSER: [&str; 8] = [
 /// The application's cookies, among which a proxy must find its own.
 const COOKIES: &str = "Cookie: session=8f14e45fceea167a5a36dedd4bea2543; theme=dark";
 
-/// A GET request.
+/// The head of a request.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) host: &'static str,
@@ -53,10 +53,25 @@ impl Request {
         self.with("Connection: close")
     }
 
-    /// The request in HTTP/1.1.
+    /// The name and the value of each header but `Host`.
+    pub(super) fn fields(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.headers.iter().filter_map(|header| header.split_once(": "))
+    }
+
+    /// The request as a GET of HTTP/1.1.
     pub(super) fn text(&self) -> String {
+        self.head("GET")
+    }
+
+    /// The request as a POST of HTTP/1.1.
+    pub(super) fn post(&self, body: &[u8]) -> Vec<u8> {
+        let head = self.clone().with(&format!("Content-Length: {}", body.len())).head("POST");
+        [head.as_bytes(), body].concat()
+    }
+
+    fn head(&self, method: &str) -> String {
         let headers: String = self.headers.iter().map(|header| format!("{header}\r\n")).collect();
-        format!("GET {} HTTP/1.1\r\nHost: {}\r\n{headers}\r\n", self.path, self.host)
+        format!("{method} {} HTTP/1.1\r\nHost: {}\r\n{headers}\r\n", self.path, self.host)
     }
 }
 

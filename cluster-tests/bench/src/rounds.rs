@@ -1,126 +1,167 @@
-//! The whole comparison: rounds of all contenders, interleaved.
+//! The comparison: under each load, all contenders run at the same time on one core.
+//!
+//! A machine's speed drifts by far more than the contenders differ. They take turns on the core many times a second, so
+//! the drift hits all alike, and the ratio of their CPU times within a round is steady.
 
-use std::fs::{self, File};
+use std::fs;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cygnet_lab::enter;
-use serde::Serialize;
+use cygnet_lab::{command, enter};
+use serde::de::DeserializeOwned;
 
-use super::measure::{self, Measured};
-use super::pair::{Pair, PairArgs};
+use super::load::in_threads;
+use super::pair::{Pair, PairArgs, Step, Usage, shared_core};
 use super::process::find;
-use super::report::{self, Row};
-use super::{Contender, RunArgs, Workload, softirq, tables};
+use super::results::{Results, Row};
+use super::{Contender, RunArgs, Workload, measure, publish, report};
 
-/// The result of one contender under one load, as it is written to the file.
-#[derive(Serialize)]
-struct Entry<'a> {
-    workload: String,
-    contender: Contender,
-    title: &'static str,
-    unit: &'static str,
-    /// The figure of the tables; `None` if all rounds have failed.
-    median: Option<f64>,
-    rounds: &'a [Option<Measured>],
-}
+/// How long the work at rest is measured before a load: one interval of the health checks.
+const REST_TIME: Duration = Duration::from_secs(2);
+/// A round of the load `rest`, long enough for rare work.
+const REST_ROUND: Duration = Duration::from_secs(10);
+/// The most rounds of the two loads whose rounds are long.
+const LONG_ROUNDS: u32 = 3;
 
 pub(super) fn run(args: &RunArgs) -> Result<ExitCode> {
-    let needs_pairs = args.workloads.iter().any(|workload| !workload.is_memory());
+    let workloads = if args.workloads.is_empty() { supported_workloads() } else { args.workloads.clone() };
+    let (memory_loads, cpu_loads): (Vec<_>, Vec<_>) = workloads.into_iter().partition(|it| it.is_memory());
     ensure!(
-        !needs_pairs || enter::is_root(),
+        cpu_loads.is_empty() || enter::is_root(),
         "the pairs need root: path tests cannot run in a user namespace"
     );
-    for tool in ["wrk", "h2load", "curl", "nginx", "keepalived", "unshare", "ip"] {
+    for tool in ["curl", "nginx", "keepalived", "unshare", "ip"] {
         find(tool)?;
     }
     for contender in &args.contenders {
         contender.check_installed()?;
         contender.print_version()?;
     }
-    let softirqs: Vec<File> = args.placement.cores()?.used().filter_map(softirq::open).collect();
-    let mut failures = Vec::new();
-    let mut results: Vec<(Workload, Vec<Row>)> = Vec::new();
-    for &workload in &args.workloads {
-        let began = Instant::now();
-        let contenders = args.contenders.iter().filter(|contender| contender.serves(workload));
-        let mut rows: Vec<Row> =
-            contenders.map(|&contender| Row { workload, contender, rounds: Vec::new() }).collect();
-        if workload.is_memory() {
-            for row in &mut rows {
-                record(row, measure::memory_in_sandbox(row.contender, workload), &mut failures);
-            }
-        } else {
-            run_pairs(args, &softirqs, &mut rows, &mut failures)?;
-            report::charge_ends(&mut rows);
-        }
-        eprint!("{}", report::workload(workload, &rows));
-        if let Some(noise) = report::noise(&rows) {
-            eprintln!("{noise}");
-        }
-        eprintln!("took {:.0} s", began.elapsed().as_secs_f64());
-        results.push((workload, rows));
+
+    let mut all = Vec::new();
+    let mut began = Instant::now();
+    let mut record = |results: Results| -> Result<()> {
+        println!("{}took {:.0} s", report::details(&results), began.elapsed().as_secs_f64());
+        began = Instant::now();
+        all.push(results);
         // After each load, so that an interrupted run keeps its figures.
-        if let Some(path) = &args.json {
-            fs::write(path, json(&results)?).with_context(|| format!("cannot write {}", path.display()))?;
+        let Some(path) = &args.json else { return Ok(()) };
+        fs::write(path, report::json(&all)?).with_context(|| format!("cannot write {}", path.display()))
+    };
+    let mut starting = None;
+    for (position, &workload) in cpu_loads.iter().enumerate() {
+        let mut field = starting.take().map_or_else(|| Field::spawn(args, workload), Ok)?;
+        field.collect::<()>();
+        // A start is mostly waiting, so the next one overlaps with this load. Only `rest` needs an idle machine.
+        if let Some(&next) = cpu_loads.get(position + 1).filter(|_| workload != Workload::Rest) {
+            starting = Some(Field::spawn(args, next)?);
         }
+        record(field.measure(args)?)?;
     }
-    print!("{}", tables::all(&results));
-    if args.limit {
-        failures.extend(results.iter().flat_map(|(workload, rows)| report::missed(*workload, rows)));
+    for workload in memory_loads {
+        record(measure_memory(args, workload)?)?;
     }
+
+    let mut failures: Vec<String> = all.iter().flat_map(Results::failures).collect();
+    failures.extend(publish::comparison(args, &all).err().map(|error| format!("{error:#}")));
     Ok(report::verdict(&failures))
 }
 
-/// Starts the pairs of one load together, and then runs their rounds in turn: A B C D, A B C D.
-fn run_pairs(args: &RunArgs, softirqs: &[File], rows: &mut [Row], failures: &mut Vec<String>) -> Result<()> {
-    let mut starting = Vec::new();
-    for row in rows {
-        let pair = PairArgs { contender: row.contender, workload: row.workload, placement: args.placement };
-        starting.push((row, Pair::spawn(pair)?));
-    }
-    // No load begins while a pair still starts.
-    let ready: Vec<Result<()>> = starting.iter_mut().map(|(_, pair)| pair.wait_until_ready()).collect();
-    let mut running = Vec::new();
-    for ((row, mut pair), ready) in starting.into_iter().zip(ready) {
-        match ready.and_then(|()| pair.warm_up()) {
-            Ok(()) => running.push((row, pair)),
-            Err(error) => record(row, Err(error), failures),
+/// All loads that the installed programs support. Debian's have HTTP/3 since version 13.
+fn supported_workloads() -> Vec<Workload> {
+    let has_http3 = command::run("curl", &["--version"]).is_ok_and(|features| features.contains(" HTTP3 "));
+    Workload::all().into_iter().filter(|workload| has_http3 || !workload.is_http3()).collect()
+}
+
+fn contenders(args: &RunArgs, workload: Workload) -> impl Iterator<Item = Contender> {
+    args.contenders.iter().copied().filter(move |contender| contender.serves(workload))
+}
+
+fn measure_memory(args: &RunArgs, workload: Workload) -> Result<Results> {
+    let rows = in_threads(contenders(args, workload), |contender| {
+        Ok(match measure::memory_in_sandbox(contender, workload) {
+            Ok(memory) => Row::of_memory(contender, &memory),
+            Err(error) => Row::failed(contender, &error),
+        })
+    })?;
+    Ok(Results::new(workload, rows))
+}
+
+/// The pairs of one load.
+struct Field {
+    workload: Workload,
+    /// A pair that has failed is replaced by its error, and the others go on.
+    pairs: Vec<(Contender, Result<Pair>)>,
+}
+
+impl Field {
+    /// Starts the pairs. Each responds once it serves correctly.
+    fn spawn(args: &RunArgs, workload: Workload) -> Result<Self> {
+        let mut pairs = Vec::new();
+        for contender in contenders(args, workload) {
+            pairs.push((contender, Ok(Pair::spawn(PairArgs { contender, workload })?)));
         }
+        Ok(Self { workload, pairs })
     }
-    let softirq_ns = || softirqs.iter().map(softirq::read).sum::<u64>();
-    for _ in 0..args.rounds {
-        for (row, pair) in &mut running {
-            let before = softirq_ns();
-            let mut result = pair.round(Duration::from_millis(args.milliseconds));
-            if let Ok(measured) = &mut result {
-                measured.ends_ns += softirq_ns().saturating_sub(before);
+
+    fn measure(mut self, args: &RunArgs) -> Result<Results> {
+        let workload = self.workload;
+        self.begin(Step::Rest(REST_TIME));
+        shared_core::occupy(REST_TIME)?;
+        let rest = self.collect::<Usage>();
+        self.begin(Step::WarmUp);
+        self.collect::<()>();
+
+        let time = Duration::from_millis(args.milliseconds);
+        let (count, time) = match workload {
+            Workload::Rest => (args.rounds.min(LONG_ROUNDS), REST_ROUND),
+            Workload::Burst => (args.rounds.min(LONG_ROUNDS), time),
+            _ => (args.rounds, time),
+        };
+        let mut rounds = vec![Vec::new(); self.pairs.len()];
+        for _ in 0..count {
+            self.begin(Step::Round(time));
+            for (rounds, usage) in rounds.iter_mut().zip(self.collect::<Usage>()) {
+                rounds.extend(usage);
             }
-            record(row, result, failures);
         }
-    }
-    Ok(())
-}
+        self.begin(Step::CheckHolder);
+        self.collect::<()>();
 
-fn record(row: &mut Row, result: Result<Measured>, failures: &mut Vec<String>) {
-    if let Err(error) = &result {
-        let round = row.rounds.len() + 1;
-        let failure = format!("{} {}, round {round}: {error:#}", row.workload.name(), row.contender.title());
-        eprintln!("{failure}");
-        failures.push(failure);
+        // In threads, because each pair takes a while to end.
+        let rows = in_threads(self.pairs.into_iter().zip(rest).zip(rounds), |((entry, rest), rounds)| {
+            let (contender, pair) = entry;
+            Ok(match pair {
+                Ok(_) => Row::of_rounds(contender, workload, &rest.context("no work at rest")?, &rounds),
+                Err(error) => Row::failed(contender, &error),
+            })
+        })?;
+        Ok(Results::new(workload, rows))
     }
-    row.rounds.push(result.ok());
-}
 
-fn json(results: &[(Workload, Vec<Row>)]) -> Result<String> {
-    let entries = results.iter().flat_map(|(_, rows)| rows).map(|row| Entry {
-        workload: row.workload.name(),
-        contender: row.contender,
-        title: row.contender.title(),
-        unit: row.workload.unit(),
-        median: row.cost().map(|cost| cost.median),
-        rounds: &row.rounds,
-    });
-    serde_json::to_string_pretty(&Vec::from_iter(entries)).context("cannot write the figures")
+    /// Lets all pairs begin a step, without waiting for any.
+    fn begin(&mut self, step: Step) {
+        self.for_each(|pair| pair.begin(step));
+    }
+
+    /// Waits for the response of each pair.
+    fn collect<T: DeserializeOwned>(&mut self) -> Vec<Option<T>> {
+        self.for_each(Pair::receive)
+    }
+
+    fn for_each<T>(&mut self, action: impl Fn(&mut Pair) -> Result<T>) -> Vec<Option<T>> {
+        let mut values = Vec::new();
+        for (_, pair) in &mut self.pairs {
+            values.push(match pair.as_mut().map(&action) {
+                Ok(Ok(value)) => Some(value),
+                Ok(Err(error)) => {
+                    *pair = Err(error);
+                    None
+                }
+                Err(_) => None,
+            });
+        }
+        values
+    }
 }

@@ -22,8 +22,8 @@ pub(super) const METRICS: &str = "10.99.0.1:8100";
 pub(super) const SERVERS: [&str; 2] = ["10.99.0.11:9000", "10.99.0.12:9000"];
 /// The server to which a rule of the site sends `/api`.
 pub(super) const API_SERVER: &str = "10.99.0.12:9001";
-/// The server of slow uploads.
-pub(super) const UPLOAD_SERVER: &str = "10.99.0.12:9002";
+/// The server of a feature that needs one, such as gRPC.
+pub(super) const FEATURE_SERVER: &str = "10.99.0.12:9002";
 
 /// The source network of flows that must not collide with earlier ones; all its addresses are ours.
 pub(super) const FLOWS: Ipv4Addr = Ipv4Addr::new(10, 98, 0, 0);

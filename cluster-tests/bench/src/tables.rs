@@ -1,158 +1,178 @@
-//! The results of `run` as the Markdown tables of docs/develop/benchmarks.md.
+//! The results of `run` as Markdown: the tables of docs/develop/benchmarks.md, and the README's summary.
 
-use super::measure::Measured;
-use super::report::{Row, Spread, best_peer};
-use super::{Contender, Workload, markdown};
+use super::markdown::{self, number, ratio, ratio_and_spread};
+use super::results::{Cost, Results, Row};
+use super::{Contender, Workload};
 
-type Results<'a> = [&'a (Workload, Vec<Row>)];
+/// Ratios within this distance of 1 show no winner.
+const RESOLUTION: f64 = 0.05;
 
-/// The contenders that have a column, in this order.
-const COLUMNS: [Contender; 5] =
-    [Contender::Haproxy, Contender::Nginx, Contender::Caddy, Contender::Pen, Contender::Cygnet];
-/// The headings of the page that have a table of loads.
-const SECTIONS: [&str; 4] = ["TCP, TLS and UDP", "Sites", "HTTP/3", "Features of sites"];
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Section {
+    Rest,
+    Relays,
+    Sites,
+    Features,
+    Memory,
+}
 
-fn section(workload: Workload) -> &'static str {
+const SECTIONS: [(Section, &str); 5] = [
+    (Section::Rest, "A pair at rest"),
+    (Section::Relays, "TCP, TLS and UDP"),
+    (Section::Sites, "Sites"),
+    (Section::Features, "Features of sites"),
+    (Section::Memory, "Memory"),
+];
+
+fn section(workload: Workload) -> Section {
     match workload {
-        _ if workload.feature().is_some() => SECTIONS[3],
-        _ if workload.is_http3() => SECTIONS[2],
-        _ if workload.is_site() => SECTIONS[1],
-        _ => SECTIONS[0],
+        Workload::Rest => Section::Rest,
+        _ if workload.is_memory() => Section::Memory,
+        _ if workload.feature().is_some() => Section::Features,
+        _ if workload.is_site() => Section::Sites,
+        _ => Section::Relays,
     }
 }
 
 /// All tables that have rows, each under its heading.
-pub(super) fn all(results: &[(Workload, Vec<Row>)]) -> String {
-    let mut tables = Vec::new();
-    for heading in SECTIONS {
-        let part: Vec<_> = results.iter().filter(|(workload, _)| section(*workload) == heading).collect();
-        tables.push((heading, loads(&part)));
+pub(super) fn all(all: &[Results]) -> String {
+    let mut text = String::new();
+    for (wanted, heading) in SECTIONS {
+        let part: Vec<&Results> = all.iter().filter(|it| section(it.workload) == wanted).collect();
+        let Some(first) = part.first() else { continue };
+        let table = if wanted == Section::Rest { rest(first) } else { loads(&part, wanted) };
+        text += &format!("\n### {heading}\n\n{table}");
     }
-    let results = Vec::from_iter(results);
-    tables.push(("The log thread", log_thread(&results)));
-    tables.push(("Other builds", other_builds(&results)));
-    tables.into_iter().filter_map(|(heading, table)| Some(format!("\n### {heading}\n\n{}", table?))).collect()
+    text
 }
 
-fn find(rows: &[Row], contender: Contender) -> Option<&Row> {
-    rows.iter().find(|row| row.contender == contender)
-}
-
-fn figure(row: Option<&Row>, value: impl Fn(&Row) -> Option<f64>) -> String {
+fn cost(row: Option<&Row>) -> String {
     let Some(row) = row else { return "-".to_owned() };
-    value(row).map_or_else(|| "failed".to_owned(), markdown::number)
+    row.median(Cost::operation).map_or_else(|| "failed".to_owned(), number)
 }
 
-fn median(row: &Row) -> Option<f64> {
-    Some(row.cost()?.median)
+fn title(contender: Contender) -> String {
+    match contender {
+        Contender::CygnetOld => format!("Cygnet {}", contender.release()),
+        _ => contender.title().to_owned(),
+    }
 }
 
-fn ratio(spread: Option<Spread>) -> String {
-    spread.map_or_else(|| "-".to_owned(), |spread| format!("{:.2}", spread.median))
+fn rest(results: &Results) -> String {
+    let header = ["pair", "CPU, % of a core", "to the best peer", "wake-ups a second"];
+    let line = |row: &Row| {
+        let to_best = ratio_and_spread(results.to_best_peer(row, Cost::operation));
+        vec![title(row.contender), cost(Some(row)), to_best, number(row.wakeups)]
+    };
+    markdown::table(&header.map(str::to_owned), &results.rows.iter().map(line).collect::<Vec<_>>())
 }
 
-fn label(workload: Workload) -> Vec<String> {
-    vec![format!("`{}`", workload.name()), workload.unit().to_owned()]
-}
-
-fn loads(results: &Results<'_>) -> Option<String> {
-    let takes_part = |contender| results.iter().any(|(_, rows)| find(rows, contender).is_some());
-    let columns: Vec<Contender> = COLUMNS.into_iter().filter(|contender| takes_part(*contender)).collect();
-    let has_old = takes_part(Contender::CygnetOld);
-    let mut header = vec!["workload".to_owned(), "unit".to_owned()];
+fn loads(part: &[&Results], section: Section) -> String {
+    let takes_part = |contender: &Contender| part.iter().any(|results| results.row(*contender).is_some());
+    let columns: Vec<Contender> =
+        Contender::every().filter(|it| *it != Contender::CygnetOld).filter(takes_part).collect();
+    let has_previous = takes_part(&Contender::CygnetOld);
+    let mut header = vec!["load".to_owned(), "unit".to_owned()];
     header.extend(columns.iter().map(|contender| contender.title().to_owned()));
-    header.extend(["Cygnet to the best peer".to_owned(), "programs only".to_owned()]);
-    header.extend(has_old.then(|| format!("to {}", Contender::CygnetOld.release())));
+    if section != Section::Memory {
+        header.extend(["Cygnet to the best peer", "programs only", "with rest"].map(str::to_owned));
+    }
+    if has_previous {
+        header.push(format!("to {}", Contender::CygnetOld.release()));
+    }
 
     let mut lines = Vec::new();
-    for (workload, rows) in results {
-        let cygnet = find(rows, Contender::Cygnet);
-        let timed = cygnet.filter(|_| !workload.is_memory());
-        let mut line = label(*workload);
-        line.extend(columns.iter().map(|contender| figure(find(rows, *contender), median)));
-        for value in [Measured::value, Measured::programs] {
-            line.push(ratio(timed.and_then(|own| own.ratio_by(best_peer(rows, value)?, value))));
+    for results in part {
+        let workload = results.workload;
+        let mut line =
+            vec![format!("`{}`: {}", workload.name(), workload.title()), workload.unit().to_owned()];
+        line.extend(columns.iter().map(|contender| cost(results.row(*contender))));
+        if section != Section::Memory {
+            let to_best = |figure| results.to_best_peer(results.row(Contender::Cygnet)?, figure);
+            line.push(ratio_and_spread(to_best(Cost::operation)));
+            line.push(ratio(to_best(|cost| cost.programs)));
+            line.push(ratio(to_best(Cost::with_rest)));
         }
-        if has_old {
-            line.push(ratio(cygnet.and_then(|own| own.ratio_to(find(rows, Contender::CygnetOld)?))));
+        if has_previous {
+            line.push(ratio(results.row(Contender::Cygnet).and_then(|own| results.to_previous(own))));
         }
         lines.push(line);
-        if workload.is_memory() && !workload.is_site() {
-            let base = |row: &Row| Some(row.measured().next()?.memory.as_ref()?.base_mib());
-            let mut line = vec![format!("`{}`, base size", workload.name()), "MiB".to_owned()];
-            line.extend(columns.iter().map(|contender| figure(find(rows, *contender), base)));
-            line.resize(header.len(), "-".to_owned());
-            lines.push(line);
-        }
     }
-    (!lines.is_empty()).then(|| markdown::table(&header, &lines))
-}
-
-/// The log thread is as busy as a worker when it has the lines of this many busy workers.
-fn log_thread(results: &Results<'_>) -> Option<String> {
-    let (_, rows) = results.iter().find(|(workload, _)| *workload == Workload::SiteLog)?;
-    let rounds = find(rows, Contender::Cygnet)?.measured().filter_map(|round| {
-        let requests = round.done.operations as f64;
-        let threads = round.threads?;
-        Some((threads.workers_ns as f64 / 1e3 / requests, threads.log_ns as f64 / 1e3 / requests))
-    });
-    let (workers, log): (Vec<f64>, Vec<f64>) = rounds.unzip();
-    let request_us = Spread::of(workers)?.median;
-    let line_us = Spread::of(log)?.median;
-    let header = ["worker, us/request", "log thread, us/line", "busy workers for one log thread"];
-    let line = [request_us, line_us, request_us / line_us].map(markdown::number);
-    Some(markdown::table(&header.map(str::to_owned), &[line.into()]))
-}
-
-fn other_builds(results: &Results<'_>) -> Option<String> {
-    let mut lines = Vec::new();
-    for (workload, rows) in results.iter().filter(|(_, rows)| find(rows, Contender::CygnetFast).is_some()) {
-        let mut line = label(*workload);
-        line.extend(
-            [Contender::Cygnet, Contender::CygnetFast].map(|build| figure(find(rows, build), median)),
-        );
+    if let Some(idle) = part.iter().find(|results| results.workload == Workload::Idle) {
+        let base = |contender| idle.row(contender).filter(|row| row.error.is_none()).map(|row| row.base_mib);
+        let mut line = vec!["the program without clients".to_owned(), "MiB".to_owned()];
+        line.extend(columns.iter().map(|contender| base(*contender).map_or_else(|| "-".to_owned(), number)));
+        line.resize(header.len(), "-".to_owned());
         lines.push(line);
     }
-    let header = ["workload", "unit", "OpenSSL", "AWS-LC"].map(str::to_owned);
-    (!lines.is_empty()).then(|| markdown::table(&header, &lines))
+    markdown::table(&header, &lines)
+}
+
+/// The README's sentences. `None` if the run lacks their figures.
+pub(super) fn summary(all: &[Results]) -> Option<String> {
+    let rest = all.iter().find(|results| results.workload == Workload::Rest)?;
+    let own_rest = rest.row(Contender::Cygnet)?.median(Cost::operation)?;
+    let peer_rest = rest.row(Contender::Haproxy)?.median(Cost::operation)?;
+    let timed = all.iter().filter(|it| it.workload != Workload::Rest && !it.workload.is_memory());
+    let ratios: Vec<f64> = timed
+        .filter_map(|results| results.to_best_peer(results.row(Contender::Cygnet)?, Cost::operation))
+        .map(|ratio| ratio.median)
+        .collect();
+    let worst = ratios.iter().copied().max_by(f64::total_cmp)?;
+    let less = ratios.iter().filter(|ratio| **ratio < 1.0 - RESOLUTION).count();
+    let more = ratios.iter().filter(|ratio| **ratio > 1.0 + RESOLUTION).count();
+    let losses = match more {
+        0 => "more in none".to_owned(),
+        _ => format!("up to {:.0} % more in {more}", (worst - 1.0) * 100.0),
+    };
+    Some(format!(
+        "less CPU than the best of HAProxy, nginx and Pen with keepalived in {less} of {} loads, the same in {}, and \
+         {losses}. At rest it needs {own_rest:.2} % of a core, and HAProxy {peer_rest:.2} %.",
+        ratios.len(),
+        ratios.len() - less - more,
+    ))
 }
 
 #[cfg(test)]
 mod tests {
+    use anyhow::anyhow;
+
     use super::*;
-    use crate::access_log::Threads;
-    use crate::memory::Memory;
-    use crate::report::tests::row;
+    use crate::results::tests::row;
+
+    fn against_haproxy(workload: Workload, peer: f64, own: f64) -> Results {
+        Results::new(workload, vec![row(Contender::Haproxy, &[peer]), row(Contender::Cygnet, &[own])])
+    }
 
     #[test]
-    fn an_old_cygnet_is_no_peer_and_has_a_ratio_of_its_own() {
-        let rows =
-            [row(Contender::Pen, &[10]), row(Contender::Cygnet, &[6]), row(Contender::CygnetOld, &[8])];
-        let text = all(&[(Workload::KeepAlive, rows.into())]);
-        assert!(text.ends_with("| 10.0 | 6.00 | 0.60 | 0.60 | 0.75 |\n"), "{text}");
+    fn a_load_has_each_cost_and_the_ratio_with_its_spread() {
+        let own = row(Contender::Cygnet, &[5.0, 6.0, 8.0]);
+        let rows = vec![row(Contender::Pen, &[10.0; 3]), own, row(Contender::CygnetOld, &[8.0; 3])];
+        let text = all(&[Results::new(Workload::KeepAlive, rows)]);
+        assert!(
+            text.ends_with("| us/request | 10.0 | 6.00 | 0.60 (0.50–0.80) | 0.60 | 0.60 | 0.75 |\n"),
+            "{text}"
+        );
     }
 
     #[test]
     fn a_contender_without_results_is_shown_as_failed() {
-        let text =
-            all(&[(Workload::KeepAlive, vec![row(Contender::Pen, &[8]), row(Contender::Cygnet, &[0])])]);
-        assert!(text.ends_with("| `keep-alive` | us/request | 8.00 | failed | - | - |\n"), "{text}");
+        let rows = vec![row(Contender::Pen, &[8.0]), Row::failed(Contender::Cygnet, &anyhow!("status 502"))];
+        let text = all(&[Results::new(Workload::KeepAlive, rows)]);
+        assert!(text.ends_with("| 8.00 | failed | - | - | - |\n"), "{text}");
     }
 
     #[test]
-    fn the_memory_of_a_connection_and_the_base_size_are_separate_lines() {
-        let mut own = Row { workload: Workload::Idle, ..row(Contender::Cygnet, &[1]) };
-        own.rounds[0].as_mut().unwrap().memory = Some(Memory { before_kib: 8192, after_kib: 8492 });
-        let text = all(&[(Workload::Idle, vec![own])]);
-        let expected = "| `idle` | KiB/conn | 0.30 | - | - |\n| `idle`, base size | MiB | 8.00 | - | - |\n";
-        assert!(text.ends_with(expected), "{text}");
-    }
-
-    #[test]
-    fn the_log_thread_serves_as_many_workers_as_a_request_costs_lines() {
-        let mut own = Row { workload: Workload::SiteLog, ..row(Contender::Cygnet, &[27]) };
-        own.rounds[0].as_mut().unwrap().threads = Some(Threads { workers_ns: 24_000_000, log_ns: 3_000_000 });
-        let text = all(&[(Workload::SiteLog, vec![own])]);
-        assert!(text.ends_with("| 24.0 | 3.00 | 8.00 |\n"), "{text}");
+    fn the_summary_counts_neither_rest_nor_memory_as_a_load() {
+        let text = summary(&[
+            against_haproxy(Workload::Rest, 0.1, 0.4),
+            against_haproxy(Workload::KeepAlive, 10.0, 9.0),
+            against_haproxy(Workload::Connection, 10.0, 10.4),
+            against_haproxy(Workload::SiteLarge, 10.0, 12.0),
+            against_haproxy(Workload::Idle, 1.0, 9.0),
+        ]);
+        let end = "in 1 of 3 loads, the same in 1, and up to 20 % more in 1. \
+                   At rest it needs 0.40 % of a core, and HAProxy 0.10 %.";
+        assert!(text.as_ref().unwrap().ends_with(end), "{text:?}");
     }
 }

@@ -47,11 +47,17 @@ impl Client {
         Ok(Self { context: builder.build() })
     }
 
+    /// A connection that offers only HTTP/2, before its handshake.
+    pub(super) fn for_http2(&self) -> Result<Ssl> {
+        let mut ssl = Ssl::new(&self.context)?;
+        ssl.set_hostname(NAME)?;
+        ssl.set_alpn_protos(b"\x02h2")?;
+        Ok(ssl)
+    }
+
     /// A full handshake over `stream`, which selects HTTP/2.
     pub(super) fn connect_http2(&self, stream: TcpStream) -> Result<SslStream<TcpStream>> {
-        let mut ssl = Ssl::new(&self.context)?;
-        ssl.set_alpn_protos(b"\x02h2")?;
-        let stream = handshake_with(ssl, stream)?;
+        let stream = handshake_with(self.for_http2()?, stream)?;
         ensure!(stream.ssl().selected_alpn_protocol() == Some(b"h2"), "the proxy has not selected HTTP/2");
         Ok(stream)
     }

@@ -1,121 +1,166 @@
 //! The loads, and the operation that each counts.
 
 use clap::ValueEnum;
-use cygnet_lab::command;
 use cygnet_lab::identity::Key;
 use serde::{Deserialize, Serialize};
 
 use super::load::Done;
-use super::origin::{self, Document};
+use super::origin::{BULK, DOWNLOAD, Document, LARGE, PAGE, SMALL, TEXT};
 use super::site::features::{self, Feature};
 
-const MEMORY_UNIT: &str = "KiB/conn";
 /// The source ports towards one server that two loads use up. `connect` tries all 14,116 even ones before an odd one.
 pub(super) const USED_PORTS: usize = 15_000;
 
-/// A load, with the operation that it counts.
+/// A load. Its comment is also its title in reports.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Workload {
-    /// A connection for each small response, 64 at a time.
+    /// A pair with one site, without clients.
+    Rest,
+    /// A new TCP connection for each response of 71 bytes, 64 at a time.
     Connection,
-    /// As `connection`, while the node has 15,000 open connections to the only server.
+    /// New TCP connections, beside 15,000 open ones to the only server.
     ConnectionOpenPorts,
-    /// A connection for each small response, which the proxy closes first. 15,000 of its ports are in TIME_WAIT.
+    /// New TCP connections that the proxy closes first, with 15,000 of its ports in TIME_WAIT.
     ConnectionTimeWait,
-    /// Small responses on 64 connections that stay open.
+    /// 5,000 TCP connections at once, each with one request.
+    Burst,
+    /// Responses of 71 bytes on 64 TCP connections that stay open.
     KeepAlive,
-    /// Responses of 8 MiB, one after the other, on one connection.
+    /// Responses of 8 MiB on one TCP connection.
     #[value(name = "bulk-1")]
     BulkOne,
-    /// Responses of 8 MiB on eight connections.
+    /// Responses of 8 MiB on eight TCP connections.
     #[value(name = "bulk-8")]
     BulkEight,
-    /// A full TLS 1.3 handshake for each small response, certificate on P-256.
+    /// A full TLS 1.3 handshake for each response, with P-256.
     TlsFullEcdsa,
-    /// Full handshakes with an RSA certificate of 2048 bits.
+    /// A full TLS 1.3 handshake for each response, with RSA-2048.
     TlsFullRsa,
-    /// A TLS 1.3 handshake resumed by ticket for each small response.
+    /// A resumed TLS 1.3 handshake for each response.
     #[value(name = "tls-resume-13")]
     TlsResume13,
-    /// A TLS 1.2 handshake resumed for each small response.
+    /// A resumed TLS 1.2 handshake for each response.
     #[value(name = "tls-resume-12")]
     TlsResume12,
-    /// Small responses on 64 TLS connections that stay open.
+    /// Responses of 71 bytes on 64 TLS connections that stay open.
     TlsRequest,
     /// Responses of 8 MiB on eight TLS connections.
     TlsBulk,
-    /// Datagrams and their echoes, over 1,000 persistent flows.
+    /// Datagrams of 64 bytes and their echoes, over 1,000 flows.
     UdpEcho,
-    /// Each datagram from an address and port that was never seen before.
+    /// A new flow for each datagram and its echo.
     UdpFlow,
-    /// Memory of a connection that has carried a request and is idle.
-    Idle,
-    /// Memory of a TLS connection that has carried a request and is idle.
-    IdleTls,
-    /// 10,000 connections at once, each with one request, until all are through.
-    Burst,
-    /// A site: small responses on 64 connections that stay open.
+    /// Responses of 512 bytes on 64 connections that stay open.
     SiteKeepAlive,
-    /// As `site-keep-alive`, with an access log in a file.
-    SiteLog,
-    /// A site: small responses on 64 TLS connections that stay open.
-    SiteTls,
-    /// A site: a connection for each small response, 64 at a time.
+    /// Responses of 512 bytes to one client alone.
+    SiteAlone,
+    /// A new connection for each response of 512 bytes, 64 at a time.
     SiteConnection,
-    /// A site: small responses over HTTP/2 and TLS, 16 connections with 8 streams each.
+    /// Responses of 512 bytes on 64 connections, with an access log.
+    SiteLog,
+    /// Responses of 512 bytes on 64 TLS connections.
+    SiteTls,
+    /// Responses of 512 bytes over HTTP/2, on 16 connections with 8 streams.
     #[value(name = "site-h2-8")]
     SiteH2Eight,
-    /// A site: small responses over HTTP/2 and TLS, 64 connections with one stream each.
+    /// Responses of 512 bytes over HTTP/2, on 64 connections with one stream.
     #[value(name = "site-h2-1")]
     SiteH2One,
-    /// A site: responses of 100 KiB on 64 connections.
-    SiteLarge,
-    /// A site: responses of 100 KiB on 64 TLS connections.
-    SiteLargeTls,
-    /// A site: responses of 100 KiB over HTTP/2 and TLS, 16 connections with 8 streams each.
-    SiteLargeH2,
-    /// A site: memory of a client that has sent a request and is idle.
-    SiteIdle,
-    /// A site: memory of a TLS client that has sent a request and is idle.
-    SiteIdleTls,
-    /// A site: memory of an HTTP/2 client that has loaded a page and is idle.
-    #[value(name = "site-idle-h2")]
-    SiteIdleH2,
-    /// A site: a full handshake of HTTP/3 for each small response, 16 at a time.
-    #[value(name = "site-h3-connection")]
-    SiteH3Connection,
-    /// A site: small responses over HTTP/3, 16 connections with 8 streams each.
+    /// Responses of 512 bytes over HTTP/3, on 16 connections with 8 streams.
     #[value(name = "site-h3-8")]
     SiteH3Eight,
-    /// A site: responses of 100 KiB over HTTP/3, 16 connections with 8 streams each.
+    /// A full handshake of HTTP/3 for each response of 512 bytes.
+    #[value(name = "site-h3-connection")]
+    SiteH3Connection,
+    /// Responses of 100 KiB on 64 connections.
+    SiteLarge,
+    /// Responses of 100 KiB on 64 TLS connections.
+    SiteLargeTls,
+    /// Responses of 100 KiB over HTTP/2, on 16 connections with 8 streams.
+    SiteLargeH2,
+    /// Responses of 100 KiB over HTTP/3, on 16 connections with 8 streams.
     #[value(name = "site-large-h3")]
     SiteLargeH3,
-    /// A site: memory of an HTTP/3 client that has loaded a page and is idle.
+    /// A file of 512 bytes on 64 connections.
+    SiteFile,
+    /// A file of 100 KiB on 64 connections.
+    #[value(name = "site-file-100k")]
+    SiteFile100k,
+    /// A file of 1 MB on 16 connections.
+    SiteFileLarge,
+    /// A file of 1 MB on 16 TLS connections.
+    SiteFileLargeTls,
+    /// A small script behind `fallback`, with php-fpm, on 16 connections.
+    SitePhp,
+    /// Uploads of 1 MiB on eight connections.
+    SiteUpload,
+    /// Messages of 120 bytes and their echoes, on 64 WebSockets.
+    SiteWebsocket,
+    /// Calls of gRPC with 512 bytes each way, on 16 connections with 8 streams.
+    SiteGrpc,
+    /// Responses of 512 bytes on 64 TLS connections, with TLS to the server too.
+    SiteTlsServer,
+    /// 100 KiB of HTML from a server, compressed, on 16 connections.
+    SiteGzip,
+    /// Responses of 512 bytes on 64 connections, each after forward authentication.
+    SiteAuth,
+    /// 9,500 TCP connections, idle after one request.
+    Idle,
+    /// 1,000 TLS connections, idle after one request.
+    IdleTls,
+    /// 9,500 clients of a site, idle after one request.
+    SiteIdle,
+    /// 1,000 TLS clients of a site, idle after one request.
+    SiteIdleTls,
+    /// 1,000 HTTP/2 clients, idle after a page of 30 requests.
+    #[value(name = "site-idle-h2")]
+    SiteIdleH2,
+    /// 1,000 HTTP/3 clients, idle after a page of 30 requests.
     #[value(name = "site-idle-h3")]
     SiteIdleH3,
-    /// A site: a file of 512 bytes on 64 connections.
-    SiteFile,
-    /// A site: a file of 1 MB on 64 connections.
-    SiteFileLarge,
-    /// A site: a file of 1 MB on 64 TLS connections.
-    SiteFileLargeTls,
-    /// A site: 100 KiB of HTML from a server, compressed, on 16 connections.
-    SiteGzip,
-    /// A site: small responses on 64 connections, each after forward authentication.
-    SiteAuth,
-    /// A site: peak memory during 1,000 slow, buffered uploads.
+    /// The peak during 1,000 slow, buffered uploads of 1 MB.
     SiteSlowUploads,
-    /// A site: peak memory during 1,000 slow downloads of a file.
+    /// The peak during 1,000 slow downloads of a file of 1 MB.
     SiteSlowDownloads,
 }
 
-/// The protocol between clients and proxy. Behind the proxy it is plain TCP or UDP.
+/// What the proxy does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Front {
+enum Service {
+    /// It passes bytes or datagrams on.
+    Relay,
+    /// It serves the [site](super::site).
+    Site,
+    /// It serves the site, with one more rule.
+    With(Feature),
+}
+
+/// The protocol between the clients and the proxy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Protocol {
+    Udp,
     Tcp,
     Tls(Key),
-    Udp,
+    /// With this many streams on each connection.
+    Http2(usize),
+    /// With this many streams on each connection.
+    Http3(usize),
+}
+
+/// What the clients do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Clients {
+    Absent,
+    /// They keep their connections, or their flows.
+    Kept,
+    /// They open a connection, or a flow, for each operation.
+    Fresh,
+    Handshakes(Handshake),
+    /// All of them connect at once.
+    Burst,
+    /// They are idle or slow, and their memory is measured instead of CPU time.
+    Waiting,
 }
 
 /// How a TLS connection must have begun.
@@ -126,274 +171,179 @@ pub(super) enum Handshake {
     Resumed12,
 }
 
+struct Definition {
+    service: Service,
+    protocol: Protocol,
+    clients: Clients,
+    together: usize,
+    document: Document,
+}
+
 impl Workload {
-    /// All, in the order of the table.
+    /// All, in the order of the tables.
     pub(super) fn all() -> Vec<Self> {
         Self::value_variants().to_vec()
     }
 
-    /// Those that the installed programs support. Debian's have HTTP/3 since version 13.
-    pub(super) fn supported() -> Vec<Self> {
-        let has_http3 =
-            command::run("curl", &["--version"]).is_ok_and(|features| features.contains(" HTTP3 "));
-        Self::all().into_iter().filter(|workload| has_http3 || !workload.is_http3()).collect()
+    const fn definition(self) -> Definition {
+        use Clients::{Absent, Burst, Fresh, Handshakes, Kept, Waiting};
+        use Handshake::{Full13, Resumed12, Resumed13};
+        use Protocol::{Http2, Http3, Tcp, Tls, Udp};
+        use Service::{Relay, Site, With};
+        use features::{
+            FILE_1M, FILE_100K, FILE_512, GRPC_MESSAGE, SCRIPT, SECRET, UPLOAD, WEBSOCKET_MESSAGE,
+        };
+        const TLS: Protocol = Tls(Key::Ecdsa);
+
+        let (service, protocol, clients, together, document) = match self {
+            Self::Rest => (Site, TLS, Absent, 0, PAGE),
+            Self::Connection | Self::ConnectionOpenPorts => (Relay, Tcp, Fresh, 64, SMALL),
+            Self::ConnectionTimeWait => (Relay, Tcp, Fresh, 16, SMALL),
+            Self::Burst => (Relay, Tcp, Burst, 5_000, SMALL),
+            Self::KeepAlive => (Relay, Tcp, Kept, 64, SMALL),
+            Self::BulkOne => (Relay, Tcp, Kept, 1, BULK),
+            Self::BulkEight => (Relay, Tcp, Kept, 8, BULK),
+            Self::TlsFullEcdsa => (Relay, TLS, Handshakes(Full13), 16, SMALL),
+            Self::TlsFullRsa => (Relay, Tls(Key::Rsa), Handshakes(Full13), 16, SMALL),
+            Self::TlsResume13 => (Relay, TLS, Handshakes(Resumed13), 16, SMALL),
+            Self::TlsResume12 => (Relay, TLS, Handshakes(Resumed12), 16, SMALL),
+            Self::TlsRequest => (Relay, TLS, Kept, 64, SMALL),
+            Self::TlsBulk => (Relay, TLS, Kept, 8, BULK),
+            // Far below a socket's default buffer, so that no datagram is dropped.
+            Self::UdpEcho => (Relay, Udp, Kept, 128, SMALL),
+            Self::UdpFlow => (Relay, Udp, Fresh, 128, SMALL),
+            Self::SiteKeepAlive | Self::SiteLog => (Site, Tcp, Kept, 64, PAGE),
+            Self::SiteAlone => (Site, Tcp, Kept, 1, PAGE),
+            Self::SiteConnection => (Site, Tcp, Fresh, 64, PAGE),
+            Self::SiteTls => (Site, TLS, Kept, 64, PAGE),
+            Self::SiteH2Eight => (Site, Http2(8), Kept, 16, PAGE),
+            Self::SiteH2One => (Site, Http2(1), Kept, 64, PAGE),
+            Self::SiteH3Eight => (Site, Http3(8), Kept, 16, PAGE),
+            Self::SiteH3Connection => (Site, Http3(1), Fresh, 16, PAGE),
+            Self::SiteLarge => (Site, Tcp, Kept, 64, LARGE),
+            Self::SiteLargeTls => (Site, TLS, Kept, 64, LARGE),
+            Self::SiteLargeH2 => (Site, Http2(8), Kept, 16, LARGE),
+            Self::SiteLargeH3 => (Site, Http3(8), Kept, 16, LARGE),
+            Self::SiteFile => (With(Feature::Files), Tcp, Kept, 64, FILE_512),
+            Self::SiteFile100k => (With(Feature::Files), Tcp, Kept, 64, FILE_100K),
+            Self::SiteFileLarge => (With(Feature::Files), Tcp, Kept, 16, FILE_1M),
+            Self::SiteFileLargeTls => (With(Feature::Files), TLS, Kept, 16, FILE_1M),
+            Self::SitePhp => (With(Feature::Php), Tcp, Kept, 16, SCRIPT),
+            Self::SiteUpload => (With(Feature::Upload), Tcp, Kept, 8, UPLOAD),
+            Self::SiteWebsocket => (With(Feature::WebSocket), Tcp, Kept, 64, WEBSOCKET_MESSAGE),
+            Self::SiteGrpc => (With(Feature::Grpc), Http2(8), Kept, 16, GRPC_MESSAGE),
+            Self::SiteTlsServer => (With(Feature::TlsServer), TLS, Kept, 64, SECRET),
+            Self::SiteGzip => (With(Feature::Gzip), Tcp, Kept, 16, TEXT),
+            Self::SiteAuth => (With(Feature::Auth), Tcp, Kept, 64, PAGE),
+            // A process usually may have 20,000 descriptors, and a proxy needs two for a connection.
+            Self::Idle => (Relay, Tcp, Waiting, 9_500, SMALL),
+            Self::IdleTls => (Relay, TLS, Waiting, 1_000, SMALL),
+            Self::SiteIdle => (Site, Tcp, Waiting, 9_500, PAGE),
+            Self::SiteIdleTls => (Site, TLS, Waiting, 1_000, PAGE),
+            Self::SiteIdleH2 => (Site, Http2(1), Waiting, 1_000, PAGE),
+            // Caddy closes each after 30 s.
+            Self::SiteIdleH3 => (Site, Http3(1), Waiting, 1_000, PAGE),
+            Self::SiteSlowUploads => (With(Feature::Buffer), Tcp, Waiting, 1_000, DOWNLOAD),
+            Self::SiteSlowDownloads => (With(Feature::Files), Tcp, Waiting, 1_000, FILE_1M),
+        };
+        Definition { service, protocol, clients, together, document }
     }
 
-    pub(super) const fn is_http3(self) -> bool {
-        matches!(self, Self::SiteH3Connection | Self::SiteH3Eight | Self::SiteLargeH3 | Self::SiteIdleH3)
+    pub(super) const fn protocol(self) -> Protocol {
+        self.definition().protocol
     }
 
-    pub(super) const fn front(self) -> Front {
-        match self {
-            Self::Connection
-            | Self::ConnectionOpenPorts
-            | Self::ConnectionTimeWait
-            | Self::KeepAlive
-            | Self::BulkOne
-            | Self::BulkEight
-            | Self::Idle
-            | Self::Burst
-            | Self::SiteKeepAlive
-            | Self::SiteLog
-            | Self::SiteConnection
-            | Self::SiteLarge
-            | Self::SiteIdle
-            | Self::SiteFile
-            | Self::SiteFileLarge
-            | Self::SiteGzip
-            | Self::SiteAuth
-            | Self::SiteSlowUploads
-            | Self::SiteSlowDownloads => Front::Tcp,
-            Self::TlsFullRsa => Front::Tls(Key::Rsa),
-            Self::TlsFullEcdsa
-            | Self::TlsResume13
-            | Self::TlsResume12
-            | Self::TlsRequest
-            | Self::TlsBulk
-            | Self::IdleTls
-            | Self::SiteTls
-            | Self::SiteH2Eight
-            | Self::SiteH2One
-            | Self::SiteLargeTls
-            | Self::SiteLargeH2
-            | Self::SiteIdleTls
-            | Self::SiteIdleH2
-            | Self::SiteH3Connection
-            | Self::SiteH3Eight
-            | Self::SiteLargeH3
-            | Self::SiteIdleH3
-            | Self::SiteFileLargeTls => Front::Tls(Key::Ecdsa),
-            Self::UdpEcho | Self::UdpFlow => Front::Udp,
-        }
+    pub(super) const fn clients(self) -> Clients {
+        self.definition().clients
     }
 
-    /// The kind of handshake, if the load measures handshakes.
-    pub(super) const fn handshake(self) -> Option<Handshake> {
-        match self {
-            Self::TlsFullEcdsa | Self::TlsFullRsa => Some(Handshake::Full13),
-            Self::TlsResume13 => Some(Handshake::Resumed13),
-            Self::TlsResume12 => Some(Handshake::Resumed12),
-            _ => None,
-        }
+    /// Connections at once. With UDP: datagrams on their way.
+    pub(super) const fn together(self) -> usize {
+        self.definition().together
     }
 
-    /// Whether the load has large responses, for which an expert would give the proxy larger buffers.
-    pub(super) const fn is_bulk(self) -> bool {
-        matches!(self, Self::BulkOne | Self::BulkEight | Self::TlsBulk)
+    /// The document that the load requests, or sends.
+    pub(super) const fn document(self) -> Document {
+        self.definition().document
     }
 
-    /// Whether the proxy serves a site: it reads HTTP, and balances each request.
-    pub(super) const fn is_site(self) -> bool {
-        self.is_large()
-            || self.is_http3()
-            || self.feature().is_some()
-            || matches!(
-                self,
-                Self::SiteKeepAlive
-                    | Self::SiteLog
-                    | Self::SiteTls
-                    | Self::SiteConnection
-                    | Self::SiteH2Eight
-                    | Self::SiteH2One
-                    | Self::SiteIdle
-                    | Self::SiteIdleTls
-                    | Self::SiteIdleH2
-            )
+    /// Whether the proxy reads HTTP, and balances each request.
+    pub(super) fn is_site(self) -> bool {
+        self.definition().service != Service::Relay
     }
 
     /// The feature that the load adds to the site.
     pub(super) const fn feature(self) -> Option<Feature> {
-        match self {
-            Self::SiteFile | Self::SiteFileLarge | Self::SiteFileLargeTls | Self::SiteSlowDownloads => {
-                Some(Feature::Files)
-            }
-            Self::SiteGzip => Some(Feature::Gzip),
-            Self::SiteAuth => Some(Feature::Auth),
-            Self::SiteSlowUploads => Some(Feature::Buffer),
-            _ => None,
+        match self.definition().service {
+            Service::With(feature) => Some(feature),
+            Service::Relay | Service::Site => None,
         }
     }
 
-    /// Whether the load requests the site's large document.
-    pub(super) const fn is_large(self) -> bool {
-        matches!(self, Self::SiteLarge | Self::SiteLargeTls | Self::SiteLargeH2 | Self::SiteLargeH3)
+    /// The key of the proxy's certificate, if it has one.
+    pub(super) const fn key(self) -> Option<Key> {
+        match self.protocol() {
+            Protocol::Udp | Protocol::Tcp => None,
+            Protocol::Tls(key) => Some(key),
+            Protocol::Http2(_) | Protocol::Http3(_) => Some(Key::Ecdsa),
+        }
     }
 
     /// Concurrent streams on each connection, if the clients speak HTTP/2 or HTTP/3.
     pub(super) const fn streams(self) -> Option<usize> {
-        match self {
-            Self::SiteH2Eight | Self::SiteLargeH2 | Self::SiteH3Eight | Self::SiteLargeH3 => Some(8),
-            Self::SiteH2One | Self::SiteIdleH2 | Self::SiteH3Connection | Self::SiteIdleH3 => Some(1),
-            _ => None,
+        match self.protocol() {
+            Protocol::Http2(streams) | Protocol::Http3(streams) => Some(streams),
+            Protocol::Udp | Protocol::Tcp | Protocol::Tls(_) => None,
         }
     }
 
-    /// Whether the load measures memory instead of time.
+    pub(super) const fn is_http3(self) -> bool {
+        matches!(self.protocol(), Protocol::Http3(_))
+    }
+
+    /// Whether the load is counted by its bytes.
+    pub(super) fn is_bulk(self) -> bool {
+        self.document() == BULK
+    }
+
+    /// Whether the load requests the large document of the site's servers.
+    pub(super) fn is_large(self) -> bool {
+        self.document() == LARGE
+    }
+
     pub(super) fn is_memory(self) -> bool {
-        self.unit() == MEMORY_UNIT
-    }
-
-    /// Connections (UDP: datagrams on their way) at once.
-    pub(super) const fn together(self) -> usize {
-        match self {
-            Self::Connection | Self::ConnectionOpenPorts | Self::KeepAlive | Self::TlsRequest => 64,
-            Self::ConnectionTimeWait => 16,
-            Self::BulkOne => 1,
-            Self::BulkEight | Self::TlsBulk => 8,
-            Self::TlsFullEcdsa | Self::TlsFullRsa | Self::TlsResume13 | Self::TlsResume12 => 16,
-            // Far below a socket's default buffer, so that no datagram is dropped.
-            Self::UdpEcho | Self::UdpFlow => 128,
-            // A process of this machine may have 20,000 descriptors, and a proxy needs two a connection.
-            Self::Idle | Self::SiteIdle => 9_500,
-            // Each takes so much memory that fewer suffice.
-            Self::IdleTls | Self::SiteIdleTls | Self::SiteIdleH2 => 3_000,
-            // Caddy closes each after 30 s.
-            Self::SiteIdleH3 => 1_000,
-            Self::SiteH3Connection | Self::SiteH3Eight | Self::SiteLargeH3 => 16,
-            Self::Burst => 10_000,
-            Self::SiteKeepAlive
-            | Self::SiteLog
-            | Self::SiteTls
-            | Self::SiteConnection
-            | Self::SiteH2One
-            | Self::SiteLarge
-            | Self::SiteLargeTls => 64,
-            Self::SiteH2Eight | Self::SiteLargeH2 | Self::SiteGzip => 16,
-            Self::SiteFile | Self::SiteFileLarge | Self::SiteFileLargeTls | Self::SiteAuth => 64,
-            Self::SiteSlowUploads | Self::SiteSlowDownloads => 1_000,
-        }
-    }
-
-    /// The document that the load requests.
-    pub(super) const fn document(self) -> Document {
-        match self {
-            Self::SiteFile => features::SMALL_FILE,
-            Self::SiteFileLarge | Self::SiteFileLargeTls | Self::SiteSlowDownloads => features::LARGE_FILE,
-            Self::SiteGzip => origin::TEXT,
-            _ if self.is_bulk() => origin::BULK,
-            _ if self.is_large() => origin::LARGE,
-            _ if self.is_site() => origin::PAGE,
-            _ => origin::SMALL,
-        }
-    }
-
-    pub(super) const fn title(self) -> &'static str {
-        match self {
-            Self::Connection => "a new TCP connection for each 71-byte response, 64 at a time",
-            Self::ConnectionOpenPorts => "new TCP connections beside 15,000 open ones to the same server",
-            Self::ConnectionTimeWait => {
-                "new TCP connections that the proxy closes first, 15,000 in TIME_WAIT"
-            }
-            Self::SiteLog => "a site with an access log, 512-byte responses on 64 connections that stay open",
-            Self::KeepAlive => "71-byte responses on 64 connections that stay open",
-            Self::BulkOne => "8 MiB responses, one connection",
-            Self::BulkEight => "8 MiB responses, 8 connections",
-            Self::TlsFullEcdsa => "TLS 1.3, full handshake for each 71-byte response, P-256",
-            Self::TlsFullRsa => "TLS 1.3, full handshake for each 71-byte response, RSA-2048",
-            Self::TlsResume13 => "TLS 1.3, resumed handshake for each 71-byte response",
-            Self::TlsResume12 => "TLS 1.2, resumed handshake for each 71-byte response",
-            Self::TlsRequest => "71-byte responses on 64 TLS connections that stay open",
-            Self::TlsBulk => "8 MiB responses, 8 TLS connections",
-            Self::UdpEcho => "UDP, 64-byte echoes over 1,000 flows",
-            Self::UdpFlow => "UDP, a new flow for each 64-byte echo",
-            Self::Idle => "memory of an idle connection, 9,500 of them",
-            Self::IdleTls => "memory of an idle TLS connection, 3,000 of them",
-            Self::Burst => "10,000 connections at once, until all are through",
-            Self::SiteKeepAlive => "a site, 512-byte responses on 64 connections that stay open",
-            Self::SiteTls => "a site, 512-byte responses on 64 TLS connections that stay open",
-            Self::SiteConnection => "a site, a new connection for each 512-byte response, 64 at a time",
-            Self::SiteH2Eight => "a site, 512-byte responses over HTTP/2, 16 connections with 8 streams",
-            Self::SiteH2One => "a site, 512-byte responses over HTTP/2, 64 connections with 1 stream",
-            Self::SiteLarge => "a site, 100 KiB responses, 64 connections",
-            Self::SiteLargeTls => "a site, 100 KiB responses, 64 TLS connections",
-            Self::SiteLargeH2 => "a site, 100 KiB responses over HTTP/2, 16 connections with 8 streams",
-            Self::SiteIdle => "a site, memory of an idle client, 9,500 of them",
-            Self::SiteIdleTls => "a site, memory of an idle TLS client, 3,000 of them",
-            Self::SiteIdleH2 => "a site, memory of an idle HTTP/2 client after a page, 3,000 of them",
-            Self::SiteH3Connection => "a site, a full handshake of HTTP/3 for each 512-byte response, P-256",
-            Self::SiteH3Eight => "a site, 512-byte responses over HTTP/3, 16 connections with 8 streams",
-            Self::SiteLargeH3 => "a site, 100 KiB responses over HTTP/3, 16 connections with 8 streams",
-            Self::SiteIdleH3 => "a site, memory of an idle HTTP/3 client after a page, 1,000 of them",
-            Self::SiteFile => "a site, a file of 512 bytes, 64 connections",
-            Self::SiteFileLarge => "a site, a file of 1 MB, 64 connections",
-            Self::SiteFileLargeTls => "a site, a file of 1 MB, 64 TLS connections",
-            Self::SiteGzip => "a site, 100 KiB of HTML compressed to an equal size, 16 connections",
-            Self::SiteAuth => "a site, 512-byte responses after forward authentication, 64 connections",
-            Self::SiteSlowUploads => "a site, peak memory of a slow upload of 1 MB, 1,000 of them",
-            Self::SiteSlowDownloads => "a site, peak memory of a slow download of 1 MB, 1,000 of them",
-        }
+        self.clients() == Clients::Waiting
     }
 
     /// The unit of the figures.
-    pub(super) const fn unit(self) -> &'static str {
-        match self {
-            Self::Connection
-            | Self::ConnectionOpenPorts
-            | Self::ConnectionTimeWait
-            | Self::Burst
-            | Self::SiteConnection
-            | Self::SiteH3Connection => "us/conn",
-            Self::KeepAlive
-            | Self::TlsRequest
-            | Self::SiteKeepAlive
-            | Self::SiteLog
-            | Self::SiteTls
-            | Self::SiteH2Eight
-            | Self::SiteH2One
-            | Self::SiteLarge
-            | Self::SiteLargeTls
-            | Self::SiteLargeH2
-            | Self::SiteFile
-            | Self::SiteFileLarge
-            | Self::SiteFileLargeTls
-            | Self::SiteGzip
-            | Self::SiteH3Eight
-            | Self::SiteLargeH3
-            | Self::SiteAuth => "us/request",
-            Self::BulkOne | Self::BulkEight | Self::TlsBulk => "ms/GB",
-            Self::TlsFullEcdsa | Self::TlsFullRsa | Self::TlsResume13 | Self::TlsResume12 => "us/conn",
-            Self::UdpEcho | Self::UdpFlow => "us/echo",
-            Self::Idle
-            | Self::IdleTls
-            | Self::SiteIdle
-            | Self::SiteIdleTls
-            | Self::SiteIdleH2
-            | Self::SiteIdleH3
-            | Self::SiteSlowUploads
-            | Self::SiteSlowDownloads => MEMORY_UNIT,
+    pub(super) fn unit(self) -> &'static str {
+        match self.clients() {
+            Clients::Absent => "% of a core",
+            Clients::Waiting => "KiB/conn",
+            _ if self.is_bulk() => "ms/GB",
+            _ if self.protocol() == Protocol::Udp || self == Self::SiteWebsocket => "us/echo",
+            Clients::Fresh | Clients::Handshakes(_) | Clients::Burst => "us/conn",
+            Clients::Kept => "us/request",
         }
     }
 
-    /// CPU nanoseconds per unit of work. A bulk load counts bytes, because transfers that were unfinished at its end
-    /// have cost time too.
-    pub(super) fn cost(self, ns: u64, done: &Done) -> f64 {
-        let us = ns as f64 / 1e3;
-        if self.is_bulk() { us / 1e3 / (done.bytes as f64 / 1e9) } else { us / done.operations as f64 }
+    /// Converts the CPU time of a run into the [unit](Self::unit) of the load.
+    pub(super) fn cost(self, ns: f64, done: &Done) -> f64 {
+        let us = ns / 1e3;
+        if self == Self::Rest {
+            return 100.0 * us / done.elapsed_us as f64;
+        }
+        let each_us = us / done.operations as f64;
+        if self.is_bulk() { each_us / 1e3 / (BULK.bytes as f64 / 1e9) } else { each_us }
     }
 
     /// The name on the command line, also of the inner process.
     pub(super) fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
+    pub(super) fn title(self) -> String {
+        self.to_possible_value().and_then(|value| Some(value.get_help()?.to_string())).unwrap_or_default()
     }
 }
 
@@ -402,26 +352,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bulk_is_counted_by_its_bytes_and_all_else_by_operations() {
-        let done = Done { operations: 10, bytes: 2_000_000_000, ..Done::default() };
-        assert!((Workload::BulkOne.cost(100_000_000, &done) - 50.0).abs() < 1e-9); // milliseconds per GB
-        assert!((Workload::KeepAlive.cost(100_000_000, &done) - 10_000.0).abs() < 1e-9); // microseconds each
+    fn cost_is_by_bytes_for_bulk_by_time_at_rest_and_else_by_operations() {
+        let done = Done { operations: 125, elapsed_us: 2_000_000, ..Done::default() };
+        assert!((Workload::BulkOne.cost(104_857_600.0, &done) - 100.0).abs() < 1e-9);
+        assert!((Workload::Rest.cost(100_000_000.0, &done) - 5.0).abs() < 1e-9);
+        assert!((Workload::KeepAlive.cost(100_000_000.0, &done) - 800.0).abs() < 1e-9);
     }
 
     #[test]
     fn exactly_the_loads_named_site_are_balanced_by_request() {
-        for workload in Workload::all() {
+        for workload in Workload::all().into_iter().filter(|workload| *workload != Workload::Rest) {
             assert_eq!(workload.is_site(), workload.name().starts_with("site-"), "{workload:?}");
-        }
-    }
-
-    #[test]
-    fn only_tls_loads_have_a_handshake_that_is_measured() {
-        for workload in Workload::all() {
-            assert!(
-                workload.handshake().is_none() || matches!(workload.front(), Front::Tls(_)),
-                "{workload:?}"
-            );
         }
     }
 }

@@ -23,7 +23,7 @@ use load::Operation;
 use report::{Figures, Row};
 use rustix::thread::{CpuSet, sched_setaffinity};
 
-use super::{sandbox, softirq};
+use super::{Contender, publish, sandbox, softirq};
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct ForwardArgs {
@@ -45,6 +45,8 @@ pub(super) struct ForwardArgs {
     /// Also write every figure to this file, as JSON.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
+    #[command(flatten)]
+    target: publish::Target,
 }
 
 /// Measures in namespaces of its own, and reports.
@@ -105,7 +107,8 @@ fn measure(args: &ForwardArgs) -> Result<ExitCode> {
         }
         eprint!("{}", figures.table(*deed));
     }
-    print!("\n{}", figures.summary());
+    let contenders = [Contender::Haproxy, Contender::Nginx, Contender::Cygnet];
+    args.target.tables("forward", &contenders, &format!("\n{}", figures.summary()))?;
     if let Some(path) = &args.json {
         std::fs::write(path, figures.json()?).with_context(|| path.display().to_string())?;
     }

@@ -12,13 +12,13 @@ use clap::Args;
 use cygnet_lab::cpu;
 
 use super::load::Idle;
+use super::load::exchange::Exchange;
 use super::load::http2::Http2Client;
 use super::load::kept::Kept;
 use super::measure::{MeasureArgs, Stage};
 use super::peers::Setup;
 use super::request::Request;
-use super::sandbox::{self, FRONT};
-use super::{Contender, Workload, markdown};
+use super::{Contender, Workload, markdown, sandbox};
 use callgrind::Callgrind;
 
 const LOADS: [Workload; 3] = [Workload::SiteKeepAlive, Workload::SiteH2Eight, Workload::SiteH2One];
@@ -116,7 +116,7 @@ fn demote_control_threads(pid: u32) -> Result<()> {
 /// Opens the load's connections. Each call of the result is a round: a request on every stream, then all responses.
 fn connect(workload: Workload, request: &Request) -> Result<Box<dyn FnMut() -> Result<()>>> {
     let Some(streams) = workload.streams() else {
-        let mut kept = Kept::plain(FRONT, workload.together(), request)?;
+        let mut kept = Kept::plain(workload.together(), Exchange::of(workload, request))?;
         return Ok(Box::new(move || kept.repeat()));
     };
     let mut clients =

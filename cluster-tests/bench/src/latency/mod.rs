@@ -9,11 +9,12 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 
+use super::load::exchange::Exchange;
 use super::load::paced::Paced;
 use super::measure::{self, MeasureArgs, Stage};
 use super::peers::Setup;
-use super::report::Spread;
-use super::{Contender, Workload, markdown, sandbox};
+use super::results::Spread;
+use super::{Contender, Workload, markdown, publish, sandbox};
 use situation::Situation;
 
 const WORKLOAD: Workload = Workload::SiteTls;
@@ -29,6 +30,8 @@ pub(super) struct LatencyArgs {
     /// How often each is measured.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
+    #[command(flatten)]
+    target: publish::Target,
 }
 
 fn default_contenders() -> Vec<Contender> {
@@ -54,9 +57,6 @@ pub(super) fn run(args: &LatencyArgs) -> Result<ExitCode> {
         capacity = capacity.min(measure::capacity_in_sandbox(*contender, WORKLOAD)?);
     }
     let rate = (capacity / 2).to_string();
-    println!(
-        "\n{rate} requests a second, half the capacity of the slowest proxy; medians of the rounds, ms\n"
-    );
     let mut all: Vec<(Contender, Vec<Round>)> = args.contenders.iter().map(|it| (*it, Vec::new())).collect();
     for round in 1..=args.rounds {
         for (contender, rounds) in &mut all {
@@ -66,7 +66,8 @@ pub(super) fn run(args: &LatencyArgs) -> Result<ExitCode> {
             rounds.push(sandbox::measure(&arguments.map(str::to_owned), time).context(contender.title())?);
         }
     }
-    print!("{}", table(&all));
+    let text = format!("\nAt {rate} requests a second, in ms:\n\n{}", table(&all));
+    args.target.tables("latency", &args.contenders, &text)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -76,7 +77,7 @@ pub(super) fn measure(args: &MeasureArgs) -> Result<Round> {
         let setup = Setup { is_operated: true, ..setup.clone() };
         Ok((args.contender.start(&setup)?, setup))
     })?;
-    let mut load = Paced::open(&stage.request)?;
+    let mut load = Paced::open(Exchange::of(WORKLOAD, &stage.request))?;
     load.run(args.rate, WARM_UP, || Ok(()))?;
     let measure = |situation: Situation| {
         let cause = || situation.cause(args.contender, &setup, &stage.proxy);

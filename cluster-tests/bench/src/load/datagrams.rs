@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use super::super::sandbox::{FLOWS, FRONT};
 use super::super::workload::Workload;
 use super::ready::Ready;
-use super::{Done, Latencies, Load, Until};
+use super::{Done, Load, Until};
 
 /// The number of persistent flows.
 const FLOWS_KEPT: usize = 1_000;
@@ -119,7 +119,7 @@ impl Datagrams {
     }
 
     /// Receives all datagrams of one client. Returns how many were its own echoes.
-    fn receive(&mut self, number: usize, done: &mut Done, latencies: &mut Latencies) -> Result<usize> {
+    fn receive(&mut self, number: usize, done: &mut Done) -> Result<usize> {
         let client = &mut self.clients[number];
         let mut home = 0;
         let mut buffer = [0; 2 * DATAGRAM_BYTES];
@@ -133,10 +133,8 @@ impl Datagrams {
             let Some((flow, datagram)) = parse(&buffer[..count]) else { bail!("{count} bytes, not ours") };
             if flow != client.flow {
                 done.strays += 1;
-            } else if let Some((_, sent)) = client.on_its_way.take_if(|(waited, _)| *waited == datagram) {
-                latencies.add(sent);
+            } else if client.on_its_way.take_if(|(waited, _)| *waited == datagram).is_some() {
                 done.operations += 1;
-                done.bytes += count as u64;
                 home += 1;
             }
         }
@@ -165,7 +163,7 @@ fn parse(datagram: &[u8]) -> Option<(u64, u64)> {
 impl Load for Datagrams {
     fn run(&mut self, until: Until) -> Result<Done> {
         let started = Instant::now();
-        let (mut done, mut latencies) = (Done::default(), Latencies::default());
+        let mut done = Done::default();
         let (mut begun, mut on_their_way) = (0, 0);
         let mut looked = started;
         let mut numbers = Vec::new();
@@ -186,7 +184,7 @@ impl Load for Datagrams {
             }
             self.ready.wait(POLL_INTERVAL, &mut numbers)?;
             for &number in &numbers {
-                on_their_way -= self.receive(number, &mut done, &mut latencies)?;
+                on_their_way -= self.receive(number, &mut done)?;
             }
             if looked.elapsed() >= POLL_INTERVAL {
                 looked = Instant::now();
@@ -195,7 +193,6 @@ impl Load for Datagrams {
                 done.lost += late as u64;
             }
         }
-        done.p99_us = latencies.p99_us();
         done.elapsed_us = started.elapsed().as_micros() as u64;
         Ok(done)
     }

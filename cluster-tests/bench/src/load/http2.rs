@@ -1,4 +1,4 @@
-//! A minimal HTTP/2 client, because h2load cannot leave a connection idle, or send its requests in rounds.
+//! A minimal HTTP/2 client, which sends the same bytes in every run, and needs no task while it is idle.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -116,8 +116,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 fn first_block(request: &Request) -> Result<Vec<u8>> {
     let mut block = BLOCK_START.to_vec();
     push_string(&mut block, request.path)?;
-    let headers = request.headers.iter().filter_map(|header| header.split_once(": "));
-    for (name, value) in [(":authority", request.host)].into_iter().chain(headers) {
+    for (name, value) in [(":authority", request.host)].into_iter().chain(request.fields()) {
         block.push(0x40);
         push_string(&mut block, &name.to_ascii_lowercase())?;
         push_string(&mut block, value)?;

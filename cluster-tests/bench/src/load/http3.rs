@@ -1,4 +1,4 @@
-//! Clients of HTTP/3. Debian's h2load lacks it.
+//! Clients of HTTP/3.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -9,10 +9,10 @@ use cygnet_http3_client::{self as http3, Connection, Connector, StreamId};
 
 use super::http2::PAGE_REQUESTS;
 use super::ready::Ready;
-use super::{Done, Idle, Latencies, Load, RESPONSE_TIMEOUT, Until};
+use super::{Done, Idle, Load, RESPONSE_TIMEOUT, Until};
 use crate::request::Request;
 use crate::sandbox::FRONT;
-use crate::workload::Workload;
+use crate::workload::{Clients, Workload};
 
 /// The timers of QUIC run at least this often.
 const TICK: Duration = Duration::from_millis(5);
@@ -20,8 +20,7 @@ const TICK: Duration = Duration::from_millis(5);
 const SETTLE_TIME: Duration = Duration::from_millis(3);
 
 fn encode(request: &Request) -> Bytes {
-    let headers = request.headers.iter().filter_map(|header| header.split_once(": "));
-    let headers: Vec<_> = headers.map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
+    let headers: Vec<_> = request.fields().map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
     let headers = headers.iter().map(|(name, value)| (name.as_str(), *value)).collect();
     http3::Request { headers, ..http3::Request::get(request.host, request.path) }.encode().into()
 }
@@ -33,10 +32,13 @@ fn start(connector: &Connector) -> Result<Connection> {
 pub(super) struct Http3Load {
     connector: Connector,
     request: Bytes,
+    /// The body of each response.
+    content: Vec<u8>,
     streams: usize,
     /// Whether each request has a connection of its own.
     reconnects: bool,
-    clients: Vec<Client>,
+    /// `None`: between two connections.
+    clients: Vec<Option<Client>>,
     ready: Ready,
 }
 
@@ -50,12 +52,13 @@ impl Http3Load {
         let mut load = Self {
             connector: Connector::new()?,
             request: encode(request),
+            content: workload.document().content(),
             streams: workload.streams().unwrap_or(1),
-            reconnects: workload == Workload::SiteH3Connection,
+            reconnects: workload.clients() == Clients::Fresh,
             clients: Vec::new(),
             ready: Ready::new()?,
         };
-        load.clients = (0..workload.together()).map(|number| load.connect(number)).collect::<Result<_>>()?;
+        load.clients.resize_with(workload.together(), || None);
         Ok(load)
     }
 
@@ -65,15 +68,13 @@ impl Http3Load {
         Ok(Client { connection, in_flight: Vec::new() })
     }
 
-    /// Takes a client's responses, and sends new requests while `allowed` is above zero.
-    fn serve(
-        &mut self,
-        number: usize,
-        allowed: &mut u64,
-        done: &mut Done,
-        latencies: &mut Latencies,
-    ) -> Result<()> {
-        let Client { connection, in_flight } = &mut self.clients[number];
+    /// Takes a client's responses, and begins new operations while `allowed` is above zero.
+    fn serve(&mut self, number: usize, allowed: &mut u64, done: &mut Done) -> Result<()> {
+        if self.clients[number].is_none() && *allowed > 0 {
+            *allowed -= u64::from(self.reconnects);
+            self.clients[number] = Some(self.connect(number)?);
+        }
+        let Some(Client { connection, in_flight }) = &mut self.clients[number] else { return Ok(()) };
         if connection.step(Connection::established).transpose()?.is_none() {
             return Ok(());
         }
@@ -84,35 +85,40 @@ impl Http3Load {
                 in_flight.push((id, sent));
                 continue;
             };
-            latencies.add(sent);
+            ensure!(response.status() == 200, "status {}", response.status());
+            ensure!(response.body == self.content, "the body differs");
             done.operations += 1;
-            done.errors += u64::from(response.status() != 200);
-            done.bytes += response.body.len() as u64;
         }
         if self.reconnects && done.operations > before {
-            self.clients[number] = self.connect(number)?;
-            return Ok(());
+            self.clients[number] = None;
+            return self.serve(number, allowed, done);
         }
-        while in_flight.len() < self.streams && *allowed > 0 {
+        while in_flight.len() < self.streams && (self.reconnects || *allowed > 0) {
             // The proxy may not have raised its limit on streams yet.
             let Some(id) = connection.queue(self.request.clone()) else { break };
             in_flight.push((id, Instant::now()));
-            *allowed -= 1;
+            *allowed -= u64::from(!self.reconnects);
         }
         connection.transmit();
         Ok(())
+    }
+
+    /// A handshake that was left for the next run would be done between the two, and count in neither.
+    fn is_busy(&self) -> bool {
+        self.clients.iter().flatten().any(|client| self.reconnects || !client.in_flight.is_empty())
     }
 }
 
 impl Load for Http3Load {
     fn run(&mut self, until: Until) -> Result<Done> {
-        let (start, mut done, mut latencies) = (Instant::now(), Done::default(), Latencies::default());
+        let start = Instant::now();
+        let mut done = Done::default();
         let (mut allowed, time) = match until {
             Until::Time(time) => (u64::MAX, time),
             Until::Operations(count) => (count, Duration::MAX),
         };
         let (mut numbers, mut next_tick) = (Vec::new(), start);
-        while allowed > 0 || self.clients.iter().any(|client| !client.in_flight.is_empty()) {
+        while allowed > 0 || self.is_busy() {
             self.ready.wait(TICK, &mut numbers)?;
             if Instant::now() >= next_tick {
                 (numbers, next_tick) = ((0..self.clients.len()).collect(), Instant::now() + TICK);
@@ -121,10 +127,10 @@ impl Load for Http3Load {
                 allowed = 0;
             }
             for &number in &numbers {
-                self.serve(number, &mut allowed, &mut done, &mut latencies)?;
+                self.serve(number, &mut allowed, &mut done)?;
             }
         }
-        Ok(Done { elapsed_us: start.elapsed().as_micros() as u64, p99_us: latencies.p99_us(), ..done })
+        Ok(Done { elapsed_us: start.elapsed().as_micros() as u64, ..done })
     }
 }
 

@@ -7,15 +7,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::super::origin;
-use super::super::request::Request;
-use super::super::sandbox::FRONT;
-use super::super::workload::Workload;
+use super::exchange::Exchange;
 use super::ready::Ready;
-use super::{Done, Latencies, Load, RESPONSE_TIMEOUT, Until, is_complete};
+use super::{Done, Load, RESPONSE_TIMEOUT, Until};
+use crate::sandbox::FRONT;
 
 /// Connections that are all opened before the first response is read.
-pub(in super::super) struct Burst;
+pub(super) struct Burst {
+    pub(super) exchange: Exchange,
+    pub(super) count: usize,
+}
 
 /// One connection of the burst.
 struct Waiting {
@@ -25,15 +26,14 @@ struct Waiting {
 }
 
 impl Load for Burst {
-    /// Opens all [`Workload::together`] connections once, however long it takes.
+    /// Opens all connections once, however long it takes.
     fn run(&mut self, _until: Until) -> Result<Done> {
         let address: SocketAddr = FRONT.parse().context("an address")?;
-        burst(address, Workload::Burst.together())
+        burst(address, self.count, &self.exchange)
     }
 }
 
-fn burst(address: SocketAddr, count: usize) -> Result<Done> {
-    let request = Request::bare(origin::SMALL.path).closing().text();
+fn burst(address: SocketAddr, count: usize, exchange: &Exchange) -> Result<Done> {
     let mut ready = Ready::new()?;
     let mut waiting = Vec::with_capacity(count);
     let started = Instant::now();
@@ -42,10 +42,10 @@ fn burst(address: SocketAddr, count: usize) -> Result<Done> {
         ready.add(&stream, number)?;
         let mut connection = Waiting { stream, is_sent: false, response: Vec::new() };
         // On this machine's own links the handshake is over when connect returns, unless the listener's queue is full.
-        connection.send(request.as_bytes())?;
+        connection.send(exchange.request())?;
         waiting.push(Some(connection));
     }
-    let (mut done, mut latencies) = (Done::default(), Latencies::default());
+    let mut done = Done::default();
     let (mut numbers, mut left) = (Vec::new(), count);
     while left > 0 {
         ready.wait(Duration::from_millis(100), &mut numbers)?;
@@ -53,20 +53,18 @@ fn burst(address: SocketAddr, count: usize) -> Result<Done> {
         for &number in &numbers {
             let Some(connection) = waiting.get_mut(number).and_then(Option::as_mut) else { continue };
             if connection.read()? {
-                latencies.add(started);
+                exchange.receive(&mut connection.response.as_slice())?;
                 done.operations += 1;
-                done.bytes += connection.response.len() as u64;
                 waiting[number] = None;
                 left -= 1;
             }
         }
         if numbers.is_empty() {
             for connection in waiting.iter_mut().flatten() {
-                connection.send(request.as_bytes())?;
+                connection.send(exchange.request())?;
             }
         }
     }
-    done.p99_us = latencies.p99_us();
     done.elapsed_us = started.elapsed().as_micros() as u64;
     Ok(done)
 }
@@ -105,13 +103,10 @@ impl Waiting {
         }
     }
 
-    /// Reads the available bytes. Returns whether the whole response and the end of file have come.
+    /// Reads the available bytes. Returns whether the end of file has come.
     fn read(&mut self) -> Result<bool> {
         match self.stream.read_to_end(&mut self.response) {
-            Ok(_) => {
-                ensure!(is_complete(&self.response)?, "a response that is cut short");
-                Ok(true)
-            }
+            Ok(_) => Ok(true),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
             Err(error) => Err(error).context("cannot read a response"),
         }
@@ -124,6 +119,8 @@ mod tests {
     use std::thread;
 
     use super::*;
+    use crate::origin::SMALL;
+    use crate::request::Request;
 
     #[test]
     fn all_connections_are_opened_before_the_first_response() {
@@ -134,10 +131,12 @@ mod tests {
             let streams: Vec<_> = (0..50).map(|_| listener.accept().unwrap().0).collect();
             for mut stream in streams {
                 assert!(stream.read(&mut [0; 512]).unwrap() > 0);
-                stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").unwrap();
+                stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 71\r\n\r\n").unwrap();
+                stream.write_all(&SMALL.content()).unwrap();
             }
         });
-        assert_eq!(burst(address, 50).unwrap().operations, 50);
+        let exchange = Exchange::get(&Request::bare(SMALL.path), SMALL);
+        assert_eq!(burst(address, 50, &exchange).unwrap().operations, 50);
         server.join().unwrap();
     }
 }

@@ -1,85 +1,53 @@
-//! Load: wrk for plain HTTP, h2load for a site over TLS, and our own generators for the rest (TLS with a certain
-//! handshake, UDP, exact numbers).
+//! The clients. Each compares every response with the right one, and fails at the first difference.
 //!
-//! The generators need not be faster than the proxy: the measure is its CPU time per operation.
+//! They need not be faster than the proxy: the measure is its CPU time per operation.
 
 pub(super) mod datagrams;
+pub(super) mod exchange;
 pub(super) mod fresh;
-mod generator;
-mod h2load;
 pub(super) mod http2;
 pub(super) mod http3;
 pub(super) mod kept;
-pub(super) mod many;
+mod many;
 pub(super) mod paced;
 mod ready;
 pub(super) mod slow;
-mod wrk;
+mod streams;
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail};
 use openssl::ssl::{ShutdownState, SslStream};
 use serde::{Deserialize, Serialize};
 
-use super::Workload;
 use super::request::Request;
 use super::sandbox::FRONT;
-use super::site::features::{Feature, GZIP_BYTES};
-use super::tls::Client;
-use super::workload::Handshake;
+use super::workload::{Clients, Protocol};
+use super::{Workload, websocket};
+use datagrams::Datagrams;
+use exchange::Exchange;
+use fresh::{Closer, Fresh};
+use kept::Kept;
 
-/// Fewer operations than this are no measurement; of bulk, each is many.
-const FEWEST_OPERATIONS: u64 = 50;
-const FEWEST_BULK_OPERATIONS: u64 = 8;
 /// How long a response may take, also while valgrind translates the proxy's code.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A larger document does not fit into the buffers of its sockets.
+const BUFFERED_BYTES: usize = 100 << 10;
 
 /// The counts of one run of a load.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Done {
-    /// Complete responses, or datagrams echoed to their sender.
+    /// Right responses, or datagrams echoed to their sender.
     pub(super) operations: u64,
-    /// Bytes received, heads included.
-    pub(super) bytes: u64,
-    /// Microseconds.
     pub(super) elapsed_us: u64,
-    /// Connections refused or broken, wrong status codes, time-outs.
-    pub(super) errors: u64,
-    /// The 99th percentile of the latency, microseconds.
-    pub(super) p99_us: u64,
     /// Datagrams that reached another client than their sender.
     pub(super) strays: u64,
     /// Datagrams whose echo did not come in time.
     pub(super) lost: u64,
-}
-
-impl Done {
-    /// Fails unless the proxy has done all the work of the load.
-    pub(super) fn check(&self, workload: Workload) -> Result<()> {
-        let Self { operations, errors, bytes, .. } = *self;
-        ensure!(errors == 0, "{errors} of {} requests failed", operations + errors);
-        let fewest = if workload.is_bulk() { FEWEST_BULK_OPERATIONS } else { FEWEST_OPERATIONS };
-        ensure!(operations >= fewest, "only {operations} operations");
-        // Requests that are in flight at the start or at the end are counted only in part.
-        let in_flight = (workload.together() * workload.streams().unwrap_or(1)) as u64;
-        if workload == Workload::SiteGzip {
-            // A busy Cygnet stops compressing, which would look cheap.
-            let mean = bytes / (operations + in_flight);
-            ensure!(
-                mean <= GZIP_BYTES as u64 * 105 / 100,
-                "some responses were plain: {mean} bytes on average"
-            );
-        }
-        if workload.is_bulk() || workload.is_large() || workload.feature() == Some(Feature::Files) {
-            let least = operations.saturating_sub(in_flight) * workload.document().bytes as u64;
-            ensure!(bytes >= least, "{bytes} bytes for {operations} large responses");
-        }
-        Ok(())
-    }
 }
 
 /// When a load ends.
@@ -87,36 +55,38 @@ impl Done {
 pub(super) enum Until {
     /// After this time. Requests in flight are finished.
     Time(Duration),
-    /// After exactly this many operations.
+    /// After this many operations.
     Operations(u64),
+}
+
+/// The operations that the clients of one run may still begin.
+struct Budget {
+    until: Until,
+    began: Instant,
+    taken: AtomicU64,
+}
+
+impl Budget {
+    fn new(until: Until) -> Self {
+        Self { until, began: Instant::now(), taken: AtomicU64::new(0) }
+    }
+
+    /// Whether `count` more operations may begin.
+    fn take(&self, count: u64) -> bool {
+        match self.until {
+            Until::Time(time) => self.began.elapsed() < time,
+            Until::Operations(all) => self.taken.fetch_add(count, Ordering::Relaxed) < all,
+        }
+    }
+
+    fn done(&self, operations: u64) -> Done {
+        Done { operations, elapsed_us: self.began.elapsed().as_micros() as u64, ..Done::default() }
+    }
 }
 
 /// A load that can be run again and again: connections that are kept stay between the runs.
 pub(super) trait Load {
-    /// Runs the load once.
     fn run(&mut self, until: Until) -> Result<Done>;
-
-    /// Starts the generator for a run of this time, if it must make its connections before the run.
-    fn launch(&mut self, _time: Duration) -> Result<()> {
-        Ok(())
-    }
-
-    /// Waits until the generator of [`Load::launch`] begins to count.
-    fn wait_until_steady(&mut self) -> Result<()> {
-        Ok(())
-    }
-
-    /// The CPU time that other programs have used so far to generate the load.
-    fn generator_ns(&self) -> Result<u64> {
-        Ok(0)
-    }
-}
-
-/// Runs a load whose CPU time is not measured.
-pub(super) fn run_once(load: &mut dyn Load, time: Duration) -> Result<Done> {
-    load.launch(time)?;
-    load.wait_until_steady()?;
-    load.run(Until::Time(time))
 }
 
 /// Connections that have carried a request, and stay open.
@@ -128,52 +98,62 @@ pub(super) trait Idle {
 }
 
 /// The load of `workload`, its kept connections opened.
-pub(super) fn open(workload: Workload, request: &Request, folder: &Path) -> Result<Box<dyn Load>> {
-    Ok(match workload {
-        Workload::KeepAlive
-        | Workload::BulkOne
-        | Workload::BulkEight
-        | Workload::SiteKeepAlive
-        | Workload::SiteLog
-        | Workload::SiteLarge
-        | Workload::SiteFile
-        | Workload::SiteFileLarge
-        | Workload::SiteGzip
-        | Workload::SiteAuth => Box::new(wrk::Wrk::new(workload, request.clone(), folder)?),
-        Workload::ConnectionTimeWait => Box::new(fresh::closed_by_client(FRONT, workload.together())),
-        // wrk does not finish its last connections, which are many of the few that a slow proxy makes in a round.
-        Workload::ConnectionOpenPorts => Box::new(fresh::plain(FRONT, workload.together())),
-        Workload::Connection | Workload::SiteConnection => {
-            Box::new(wrk::Wrk::new(workload, request.clone().closing(), folder)?)
+pub(super) fn open(workload: Workload, request: &Request) -> Result<Box<dyn Load>> {
+    let together = workload.together();
+    let exchange = Exchange::of(workload, request);
+    let last_exchange = || Exchange::of(workload, &request.clone().closing());
+    // With large documents, a connection that waits for its turn in a thread would stop the proxy's work.
+    let threads = if workload.document().bytes > BUFFERED_BYTES { together } else { 1 };
+    Ok(match (workload.clients(), workload.protocol()) {
+        (Clients::Absent, _) => Box::new(Nobody),
+        (Clients::Waiting, _) => bail!("{} measures memory", workload.name()),
+        (Clients::Burst, _) => Box::new(many::Burst { exchange: last_exchange(), count: together }),
+        (Clients::Handshakes(handshake), _) => fresh::tls(handshake, together, last_exchange())?,
+        (_, Protocol::Http2(streams)) => Box::new(streams::Streams::open(workload, request, streams)?),
+        (_, Protocol::Http3(_)) => Box::new(http3::Http3Load::new(workload, request)?),
+        (Clients::Kept, Protocol::Udp) => Box::new(Datagrams::echo()?),
+        (Clients::Fresh, Protocol::Udp) => Box::new(Datagrams::fresh()?),
+        (Clients::Fresh, _) if workload == Workload::ConnectionTimeWait => {
+            Box::new(Fresh::new(together, exchange, Closer::Client, || connect(FRONT)))
         }
-        Workload::SiteTls
-        | Workload::SiteH2Eight
-        | Workload::SiteH2One
-        | Workload::SiteLargeTls
-        | Workload::SiteLargeH2
-        | Workload::SiteFileLargeTls => Box::new(h2load::H2load::new(workload, request, folder)),
-        Workload::TlsFullEcdsa | Workload::TlsFullRsa | Workload::TlsResume13 | Workload::TlsResume12 => {
-            fresh::tls(workload.handshake().context("no handshake")?, workload.together())?
+        (Clients::Fresh, _) => {
+            Box::new(Fresh::new(together, last_exchange(), Closer::Server, || connect(FRONT)))
         }
-        Workload::TlsRequest => Box::new(kept::Kept::tls(workload.together(), 1, request)?),
-        // One thread each: a connection that waits for its turn would stop the proxy's reading.
-        Workload::TlsBulk => Box::new(kept::Kept::tls(workload.together(), workload.together(), request)?),
-        Workload::SiteH3Connection | Workload::SiteH3Eight | Workload::SiteLargeH3 => {
-            Box::new(http3::Http3Load::new(workload, request)?)
-        }
-        Workload::UdpEcho => Box::new(datagrams::Datagrams::echo()?),
-        Workload::UdpFlow => Box::new(datagrams::Datagrams::fresh()?),
-        Workload::Burst => Box::new(many::Burst),
-        Workload::Idle
-        | Workload::IdleTls
-        | Workload::SiteIdle
-        | Workload::SiteIdleTls
-        | Workload::SiteIdleH2
-        | Workload::SiteIdleH3
-        | Workload::SiteSlowUploads
-        | Workload::SiteSlowDownloads => {
-            bail!("memory is not measured under load")
-        }
+        (Clients::Kept, Protocol::Tls(_)) => Box::new(Kept::tls(together, threads, exchange)?),
+        (Clients::Kept, Protocol::Tcp) => Box::new(Kept::open(together, threads, exchange, || {
+            let mut stream = connect(FRONT)?;
+            if workload == Workload::SiteWebsocket {
+                websocket::open(&mut stream, request)?;
+            }
+            Ok(stream)
+        })?),
+    })
+}
+
+/// The load of a pair at rest.
+pub(super) struct Nobody;
+
+impl Load for Nobody {
+    fn run(&mut self, until: Until) -> Result<Done> {
+        let Until::Time(time) = until else { bail!("a pair at rest has no operations") };
+        let budget = Budget::new(until);
+        thread::sleep(time);
+        Ok(budget.done(0))
+    }
+}
+
+/// Calls `work` for each item in a thread of its own.
+pub(super) fn in_threads<I: Send, T: Send>(
+    items: impl IntoIterator<Item = I>,
+    work: impl Fn(I) -> Result<T> + Sync,
+) -> Result<Vec<T>> {
+    let work = &work;
+    thread::scope(|scope| {
+        let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(move || work(item))).collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.join().map_err(|_| anyhow!("a thread has panicked"))?)
+            .collect()
     })
 }
 
@@ -206,72 +186,59 @@ pub(super) fn limits(stream: TcpStream) -> Result<TcpStream> {
     Ok(stream)
 }
 
-/// A TLS connection to the proxy, with a full TLS 1.3 handshake.
-pub(super) fn connect_tls() -> Result<SslStream<TcpStream>> {
-    Client::new(Handshake::Full13)?.connect(connect(FRONT)?)
-}
-
-/// The length of a whole response as soon as its head is there.
-fn response_length(response: &[u8]) -> Result<Option<usize>> {
-    let Some(head) = response.windows(4).position(|window| window == b"\r\n\r\n") else { return Ok(None) };
-    let text = String::from_utf8_lossy(&response[..head]);
-    ensure!(text.starts_with("HTTP/1.1 200 "), "answer: {text}");
-    // HAProxy writes the names of headers in lower case.
-    let mut headers = text.lines().filter_map(|line| line.split_once(':'));
-    let length = headers.find(|(name, _)| name.eq_ignore_ascii_case("content-length"));
-    let length: usize =
-        length.and_then(|(_, length)| length.trim().parse().ok()).context("no Content-Length")?;
-    Ok(Some(head + 4 + length))
-}
-
-/// Whether `response` holds a head and the whole body that the head announces.
-fn is_complete(response: &[u8]) -> Result<bool> {
-    let Some(length) = response_length(response)? else { return Ok(false) };
-    ensure!(response.len() <= length, "more bytes than the response has");
-    Ok(response.len() == length)
-}
-
-/// How long operations took, microseconds.
-#[derive(Default)]
-pub(super) struct Latencies(Vec<u32>);
-
-impl Latencies {
-    fn add(&mut self, since: Instant) {
-        self.0.push(u32::try_from(since.elapsed().as_micros()).unwrap_or(u32::MAX));
-    }
-
-    /// The time within which so many of a thousand operations have ended.
-    pub(super) fn per_mille_us(&mut self, per_mille: usize) -> u64 {
-        self.0.sort_unstable();
-        let at = (self.0.len() * per_mille).div_ceil(1000).saturating_sub(1);
-        self.0.get(at).copied().unwrap_or(0).into()
-    }
-
-    fn p99_us(mut self) -> u64 {
-        self.per_mille_us(990)
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::io::BufReader;
+    use std::net::TcpListener;
 
-    #[test]
-    fn response_length_must_match_exactly() {
-        let whole = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc";
-        for cut in 0..whole.len() {
-            assert!(!is_complete(&whole[..cut]).unwrap(), "{cut}");
-        }
-        assert!(is_complete(whole).unwrap());
-        assert!(is_complete(b"HTTP/1.1 200 OK\r\ncontent-length: 1\r\n\r\na").unwrap());
-        assert!(is_complete(&[whole.as_slice(), b"d"].concat()).is_err());
-        assert!(is_complete(b"HTTP/1.1 502 Bad\r\nContent-Length: 0\r\n\r\n").is_err());
+    use super::*;
+    use crate::http1::Head;
+    use crate::origin::SMALL;
+
+    /// Starts a server for so many connections, which responds with `body`. Its thread returns the number of requests.
+    fn server(connections: usize, body: Vec<u8>) -> (String, thread::JoinHandle<u64>) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", body.len());
+        let response = [head.into_bytes(), body].concat();
+        let serve = move |_| {
+            let mut reader = BufReader::new(listener.accept()?.0);
+            let mut requests = 0;
+            while Head::expect(&mut reader, "GET ").is_ok() {
+                reader.get_mut().write_all(&response)?;
+                requests += 1;
+            }
+            Ok(requests)
+        };
+        (address, thread::spawn(move || in_threads(0..connections, serve).unwrap().into_iter().sum()))
+    }
+
+    fn exchange() -> Exchange {
+        Exchange::get(&Request::bare(SMALL.path), SMALL)
     }
 
     #[test]
-    fn p99_of_a_hundred_responses_is_the_99th() {
-        assert_eq!(Latencies((1..=100).rev().collect()).p99_us(), 99);
-        assert_eq!(Latencies(vec![7]).p99_us(), 7);
-        assert_eq!(Latencies::default().p99_us(), 0);
+    fn kept_connections_count_exactly_their_requests() {
+        let (address, server) = server(4, SMALL.content());
+        let mut kept = Kept::open(4, 2, exchange(), || connect(&address)).unwrap();
+        assert_eq!(kept.run(Until::Operations(20)).unwrap().operations, 20);
+        drop(kept);
+        assert_eq!(server.join().unwrap(), 4 + 20);
+    }
+
+    #[test]
+    fn fresh_connections_count_exactly_their_requests() {
+        let (address, server) = server(9, SMALL.content());
+        let mut fresh = Fresh::new(4, exchange(), Closer::Client, || connect(&address));
+        assert_eq!(fresh.run(Until::Operations(9)).unwrap().operations, 9);
+        assert_eq!(server.join().unwrap(), 9);
+    }
+
+    #[test]
+    fn an_error_page_with_status_200_fails_the_load() {
+        let (address, _server) = server(2, vec![b'x'; SMALL.bytes]);
+        assert!(Kept::open(1, 1, exchange(), || connect(&address)).is_err());
+        let mut fresh = Fresh::new(1, exchange(), Closer::Client, || connect(&address));
+        assert!(fresh.run(Until::Operations(1)).is_err());
     }
 }

@@ -1,19 +1,21 @@
 //! Many slow transfers at once, through a proxy whose memory is capped far below their total size.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::io::{BufReader, Write};
+use std::net::TcpStream;
 use std::time::Duration;
 use std::{fs, thread};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use cygnet_lab::identity::NAME;
 use cygnet_lab::{command, cpu};
 
 use super::RESPONSE_TIMEOUT;
+use crate::http1::{Head, expect_bytes};
 use crate::memory;
 use crate::origin::DOWNLOAD;
 use crate::request::Request;
-use crate::sandbox::{FRONT, UPLOAD_SERVER};
+use crate::sandbox::FRONT;
+use crate::site::features::UPLOAD;
 
 /// The limit on the heap and stacks of each of the proxy's processes.
 const MEMORY_CAP: usize = 384 << 20;
@@ -26,7 +28,8 @@ type Connection = BufReader<TcpStream>;
 /// Runs `count` uploads, and returns the proxy's peak memory in KiB.
 pub(crate) fn uploads(proxy: u32, count: usize) -> Result<u64> {
     let content = DOWNLOAD.content();
-    let head = format!("POST /upload HTTP/1.1\r\nHost: {NAME}\r\nContent-Length: {}\r\n\r\n", content.len());
+    let head =
+        format!("POST {} HTTP/1.1\r\nHost: {NAME}\r\nContent-Length: {}\r\n\r\n", UPLOAD.path, content.len());
     let mut clients = connect(proxy, count, &head)?;
     let (start, end) = content.split_at(content.len() - 1);
     let mut peak =
@@ -35,8 +38,8 @@ pub(crate) fn uploads(proxy: u32, count: usize) -> Result<u64> {
         client.get_mut().write_all(end)?;
     }
     for client in &mut clients {
-        expect_head(client, "HTTP/1.1 204")?;
-        peak = peak.max(memory::total(proxy)?);
+        Head::expect(client, "HTTP/1.1 200")?;
+        peak = peak.max(memory::allocated(proxy)?);
     }
     Ok(peak)
 }
@@ -45,27 +48,9 @@ pub(crate) fn uploads(proxy: u32, count: usize) -> Result<u64> {
 pub(crate) fn downloads(proxy: u32, count: usize, request: &Request) -> Result<u64> {
     let mut clients = connect(proxy, count, &request.text())?;
     for client in &mut clients {
-        expect_head(client, "HTTP/1.1 200")?;
+        Head::expect(client, "HTTP/1.1 200")?;
     }
     transfer(proxy, &mut clients, &DOWNLOAD.content(), expect_bytes)
-}
-
-/// Starts the server of the uploads, which responds only to an intact body.
-pub(crate) fn start_upload_server() -> Result<()> {
-    let listener = TcpListener::bind(UPLOAD_SERVER)?;
-    rustix::net::listen(&listener, crate::sandbox::BACKLOG.try_into()?)?;
-    thread::spawn(move || {
-        let content = DOWNLOAD.content();
-        for mut connection in listener.incoming().flatten().map(BufReader::new) {
-            if expect_head(&mut connection, "POST").is_ok() && expect_bytes(&mut connection, &content).is_ok()
-            {
-                // The client reports a missing response.
-                let _ =
-                    connection.get_mut().write_all(b"HTTP/1.1 204 No Content\r\nConnection: close\r\n\r\n");
-            }
-        }
-    });
-    Ok(())
 }
 
 /// Caps the proxy's memory, and sends `head` on `count` new connections.
@@ -101,21 +86,7 @@ fn transfer(
             step(client, piece).with_context(|| format!("after {} bytes", number * PIECE_BYTES))?;
         }
         thread::sleep(PAUSE);
-        peak = peak.max(memory::total(proxy)?);
+        peak = peak.max(memory::allocated(proxy)?);
     }
     Ok(peak)
-}
-
-fn expect_head(connection: &mut Connection, start: &str) -> Result<()> {
-    let mut head = String::new();
-    while connection.read_line(&mut head).context("no head")? > "\r\n".len() {}
-    ensure!(head.starts_with(start), "expected {start}, got {head:?}");
-    Ok(())
-}
-
-fn expect_bytes(connection: &mut Connection, expected: &[u8]) -> Result<()> {
-    let mut bytes = vec![0; expected.len()];
-    connection.read_exact(&mut bytes)?;
-    ensure!(bytes == expected, "the body differs");
-    Ok(())
 }

@@ -6,23 +6,23 @@
 mod deployment;
 mod network;
 mod nodes;
-mod placement;
+pub(super) mod shared_core;
+mod wakeups;
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use clap::{Args, ValueEnum};
+use clap::Args;
 use cygnet_lab::enter::{self, Rights};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::measure::{self, Measured};
+use super::load::Done;
 use super::peers::cygnet;
-use super::{Contender, Workload, sandbox};
+use super::{Contender, Workload, measure, sandbox};
 use deployment::Deployment;
-pub(super) use placement::Placement;
 
 #[derive(Args, Clone, Copy, Debug)]
 pub(super) struct PairArgs {
@@ -30,14 +30,31 @@ pub(super) struct PairArgs {
     pub(super) contender: Contender,
     #[arg(long, value_enum)]
     pub(super) workload: Workload,
-    #[arg(long, value_enum)]
-    pub(super) placement: Placement,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-enum Step {
+pub(super) enum Step {
+    /// Responds with the [`Usage`] without clients.
+    Rest(Duration),
     WarmUp,
+    /// Responds with the [`Usage`] under the load.
     Round(Duration),
+    /// Fails unless the first node still holds the address.
+    CheckHolder,
+}
+
+/// What a pair has needed during one step.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Usage {
+    pub(super) done: Done,
+    /// The time between the two readings of `nodes_ns`.
+    pub(super) elapsed: Duration,
+    /// The CPU time of all programs on both nodes.
+    pub(super) nodes_ns: u64,
+    /// The CPU time of the client and the servers.
+    pub(super) ends_ns: u64,
+    /// Of all threads on both nodes.
+    pub(super) wakeups: u64,
 }
 
 /// The process of a pair, seen from outside. Dropping it ends all its programs.
@@ -47,18 +64,9 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    /// Starts the pair without waiting for it.
+    /// Starts the pair without waiting for it. It responds once it is steady, and has proven that it serves correctly.
     pub(super) fn spawn(args: PairArgs) -> Result<Self> {
-        let placement = args.placement.to_possible_value().context("a placement without a name")?;
-        let arguments = [
-            "pair",
-            "--contender",
-            &args.contender.name(),
-            "--workload",
-            &args.workload.name(),
-            "--placement",
-            placement.get_name(),
-        ];
+        let arguments = ["pair", "--contender", &args.contender.name(), "--workload", &args.workload.name()];
         let isolated = enter::isolated(Rights::AsWeAre, &arguments)?;
         let mut command = Command::new("sh");
         command.args(["-c", sandbox::RAISE_FILE_LIMIT, "sh"]);
@@ -74,26 +82,13 @@ impl Pair {
         Ok(Self { child, output })
     }
 
-    /// Waits until the pair is in its steady state, and has proven that it serves correctly.
-    pub(super) fn wait_until_ready(&mut self) -> Result<()> {
-        self.receive()
-    }
-
-    pub(super) fn warm_up(&mut self) -> Result<()> {
-        self.run(Step::WarmUp)
-    }
-
-    pub(super) fn round(&mut self, time: Duration) -> Result<Measured> {
-        self.run(Step::Round(time))
-    }
-
-    fn run<T: DeserializeOwned>(&mut self, step: Step) -> Result<T> {
+    pub(super) fn begin(&mut self, step: Step) -> Result<()> {
         let input = self.child.stdin.as_mut().context("a pair has no input")?;
-        writeln!(input, "{}", serde_json::to_string(&step)?).context("the pair has ended")?;
-        self.receive()
+        writeln!(input, "{}", serde_json::to_string(&step)?).context("the pair has ended")
     }
 
-    fn receive<T: DeserializeOwned>(&mut self) -> Result<T> {
+    /// Waits for the response to the start, or to a step.
+    pub(super) fn receive<T: DeserializeOwned>(&mut self) -> Result<T> {
         let mut line = String::new();
         ensure!(self.output.read_line(&mut line)? > 0, "the pair has ended");
         serde_json::from_str::<Result<T, String>>(&line)?.map_err(anyhow::Error::msg)
@@ -120,8 +115,10 @@ pub(super) fn serve(args: PairArgs) -> Result<ExitCode> {
     measure::print(Ok(()))?;
     for line in std::io::stdin().lines() {
         match serde_json::from_str(&line?)? {
+            Step::Rest(time) => measure::print(deployment.rest(time))?,
             Step::WarmUp => measure::print(deployment.warm_up())?,
             Step::Round(time) => measure::print(deployment.round(time))?,
+            Step::CheckHolder => measure::print(deployment.check_holder())?,
         }
     }
     Ok(ExitCode::SUCCESS)

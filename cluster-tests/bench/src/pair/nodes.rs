@@ -40,14 +40,6 @@ impl Nodes {
             }
         }
     }
-
-    /// The process of the active node, if it runs Cygnet.
-    pub(super) fn active_cygnet(&self) -> Option<u32> {
-        match self {
-            Self::Cygnet(nodes) => Some(nodes[0].process.pid()),
-            Self::Peer { .. } => None,
-        }
-    }
 }
 
 /// Whether the first node, and only that one, holds the virtual address.

@@ -38,11 +38,13 @@ https://{NAME}:{port} {{
         not remote_ip {OFFICE}
     }}
     respond @outside 403
-    @php path *.php
-    respond @php 404
+    @backup path *.bak
+    respond @backup 404
     reverse_proxy /api/* {API_SERVER}
     reverse_proxy {servers} {{
         lb_policy cookie {COOKIE}
+        health_uri /page
+        health_interval 2s
         transport http {{
             keepalive_idle_conns_per_host 1024
         }}

@@ -9,9 +9,9 @@ use cygnet_lab::identity::NAME;
 
 use super::{Contender, Setup, write};
 use crate::process::{Running, wait_for};
-use crate::sandbox::{API_SERVER, FRONT, METRICS, PROXY, SERVERS};
+use crate::sandbox::{API_SERVER, FEATURE_SERVER, FRONT, METRICS, PROXY, SERVERS};
 use crate::site::{COOKIE, HSTS, OFFICE};
-use crate::workload::Front;
+use crate::workload::Protocol;
 
 /// How long a node of its own may take to elect itself and accept a configuration, also under valgrind.
 const APPLY_DEADLINE: Duration = Duration::from_secs(80);
@@ -111,8 +111,8 @@ fn service(setup: &Setup, more: &str) -> String {
     let servers = setup.numbered(|number, address| {
         format!("\n[[service.server]]\nname = \"s{number}\"\naddress = \"{address}\"\n")
     });
-    let (transport, tls) = match (setup.workload.front(), &setup.identity) {
-        (Front::Tls(_), Some(identity)) => (
+    let (transport, tls) = match (setup.workload.protocol(), &setup.identity) {
+        (Protocol::Tls(_), Some(identity)) => (
             "",
             format!(
                 "\n[service.tls]\ncertificate = \"{}\"\nkey = \"{}\"\n",
@@ -120,7 +120,7 @@ fn service(setup: &Setup, more: &str) -> String {
                 identity.key_file.display()
             ),
         ),
-        (Front::Udp, _) => ("transport = \"udp\"\n", String::new()),
+        (Protocol::Udp, _) => ("transport = \"udp\"\n", String::new()),
         _ => ("connect_timeout = \"3s\"\n", String::new()),
     };
     format!(
@@ -143,6 +143,14 @@ fn site(setup: &Setup) -> String {
     };
     let http3 = if setup.workload.is_http3() { ", http3 = true" } else { "" };
     let feature = setup.workload.feature().map(|it| it.cygnet_rule(setup)).unwrap_or_default();
+    let feature_service = match setup.workload.feature().filter(|it| it.has_server()) {
+        Some(feature) => format!(
+            "\n[[service]]\nname = 'feature'\nhttp = {{ balance = 'request' }}\n\
+             server = [{{ name = 'feature', address = '{FEATURE_SERVER}'{} }}]\n",
+            feature.cygnet_server(setup)
+        ),
+        None => String::new(),
+    };
     let log = setup.access_log().map(|file| format!("log = {file:?}\n")).unwrap_or_default();
     format!(
         r#"[[site]]
@@ -157,7 +165,7 @@ rule = [
     {{ path_is = "/old", redirect = "{{scheme}}://{NAME}/page" }},
     {{ path = "/admin", unless_clients = "{OFFICE}", respond = 403 }},
     {{ path = "/api", service = "api" }},
-    {{ path_ends = ".php", unless.path = "/api", respond = 404 }},
+    {{ path_ends = ".bak", unless.path = "/api", respond = 404 }},
     {feature}
 ]
 
@@ -165,7 +173,7 @@ rule = [
 name = "api"
 servers = ["{API_SERVER}"]
 http = {{ balance = "request" }}
-"#
+{feature_service}"#
     )
 }
 

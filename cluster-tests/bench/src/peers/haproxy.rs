@@ -8,9 +8,9 @@ use cygnet_lab::identity::NAME;
 
 use super::{Contender, Setup, write};
 use crate::process::{Running, find};
-use crate::sandbox::{API_SERVER, BACKLOG, FRONT, METRICS};
+use crate::sandbox::{API_SERVER, BACKLOG, FEATURE_SERVER, FRONT, METRICS};
 use crate::site::{COOKIE, HSTS, OFFICE};
-use crate::workload::{Front, Workload};
+use crate::workload::{Protocol, Workload};
 
 /// As many as 20,000 descriptors allow.
 const CONNECTIONS_MAX: usize = 9_900;
@@ -20,6 +20,8 @@ const PIPE_BYTES: usize = 1 << 20;
 const SITE_PIPE_BYTES: usize = 256 << 10;
 /// Pipes for bulk: two a connection, and some to spare.
 const PIPES_MAX: usize = 64;
+/// Cygnet's default: each node connects to each server every 2 s.
+const CHECK: &str = "default-server check inter 2s fall 2";
 
 /// A listening socket for each thread. For bulk: forced splice through pipes of 1 MiB (plain), buffers of 64 KiB (TLS);
 /// both measured here to be the cheapest.
@@ -79,8 +81,8 @@ fn configuration(setup: &Setup) -> String {
         Workload::BulkOne | Workload::BulkEight => "    option splice-request\n    option splice-response\n",
         _ => "",
     };
-    let tls = match (setup.workload.front(), &setup.identity) {
-        (Front::Tls(_), Some(identity)) => {
+    let tls = match (setup.workload.protocol(), &setup.identity) {
+        (Protocol::Tls(_), Some(identity)) => {
             format!(" ssl crt {} ssl-min-ver TLSv1.2", identity.joint_file.display())
         }
         _ => String::new(),
@@ -95,6 +97,7 @@ fn configuration(setup: &Setup) -> String {
     timeout connect 3s
     timeout client 1h
     timeout server 1h
+    {CHECK}
 {splice}listen bench
     bind {FRONT} backlog {BACKLOG} shards by-thread{tls}
     balance roundrobin
@@ -102,7 +105,7 @@ fn configuration(setup: &Setup) -> String {
     )
 }
 
-/// Any request may take any idle server connection. The large document is spliced, or has buffers of 64 KiB with TLS.
+/// Any request may take any idle server connection. Large bodies are spliced, or have buffers of 64 KiB with TLS.
 fn site(setup: &Setup) -> String {
     let servers =
         setup.numbered(|number, address| format!("    server s{number} {address} cookie s{number}\n"));
@@ -110,6 +113,10 @@ fn site(setup: &Setup) -> String {
         Workload::SiteLarge => (
             format!("    tune.pipesize {SITE_PIPE_BYTES}\n    maxpipes {PIPES_MAX}\n"),
             "    option splice-response\n",
+        ),
+        Workload::SiteUpload => (
+            format!("    tune.pipesize {PIPE_BYTES}\n    maxpipes {PIPES_MAX}\n"),
+            "    option splice-request\n",
         ),
         workload if workload.is_large() => ("    tune.bufsize 65536\n".to_owned(), ""),
         _ => (String::new(), ""),
@@ -126,6 +133,16 @@ fn site(setup: &Setup) -> String {
         Some(identity) => (
             "    limited-quic\n    tune.quic.frontend.max-idle-timeout 1h\n",
             format!("    bind quic4@{FRONT} ssl crt {} alpn h3\n", identity.joint_file.display()),
+        ),
+        None => ("", String::new()),
+    };
+    let (feature_rule, feature_backend) = match setup.workload.feature() {
+        Some(feature) => (
+            "    use_backend feature if { path_beg /feature/ }\n",
+            format!(
+                "backend feature\n    server feature {FEATURE_SERVER}{}\n",
+                feature.haproxy_server(setup)
+            ),
         ),
         None => ("", String::new()),
     };
@@ -146,18 +163,19 @@ fn site(setup: &Setup) -> String {
     timeout connect 3s
     timeout client 1h
     timeout server 1h
+    {CHECK}
     http-reuse always
 {splice}frontend bench
 {log}    bind {FRONT} backlog {BACKLOG} shards by-thread{tls}
 {quic}    http-request deny deny_status 421 unless {{ req.hdr(host) -i {NAME} }}
     http-request redirect location {scheme}://{NAME}/page code 301 if {{ path /old }}
     http-request deny if {{ path_beg /admin/ }} !{{ src {OFFICE} }}
-    http-request deny deny_status 404 if {{ path_end .php }}
+    http-request deny deny_status 404 if {{ path_end .bak }}
     http-request set-header X-Forwarded-For %[src]
     http-request set-header X-Forwarded-Proto {scheme}
 {hsts}    use_backend api if {{ path_beg /api/ }}
-    default_backend servers
-backend api
+{feature_rule}    default_backend servers
+{feature_backend}backend api
     server api {API_SERVER}
 backend servers
     balance roundrobin

@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 use super::process::{Alive, Running, find};
 use super::request::Request;
 use super::sandbox::{FRONT, PROXY, SERVERS};
-use super::workload::{Front, Workload};
+use super::site::features::Feature;
+use super::workload::{Protocol, Workload};
 use super::{echo, origin, site};
 
 /// A program to measure.
@@ -46,7 +47,10 @@ pub(crate) enum Contender {
 #[derive(Clone, Debug)]
 pub(super) struct Setup {
     pub(super) workload: Workload,
+    /// The folder of one node's files.
     pub(super) folder: PathBuf,
+    /// The folder of the servers' files, which both nodes can read.
+    pub(super) shared: PathBuf,
     /// With TLS: the certificate that clients must get.
     pub(super) identity: Option<Identity>,
     /// The proxy's threads or processes that carry traffic.
@@ -62,10 +66,7 @@ pub(super) struct Setup {
 impl Setup {
     /// Makes the certificate, where one is needed.
     pub(super) fn prepare(workload: Workload, folder: &Path) -> Result<Self> {
-        let identity = match workload.front() {
-            Front::Tls(key) => Some(Identity::make(key, folder)?),
-            Front::Tcp | Front::Udp => None,
-        };
+        let identity = workload.key().map(|key| Identity::make(key, folder)).transpose()?;
         Ok(Self { workload, identity, ..Self::plain(folder) })
     }
 
@@ -74,6 +75,7 @@ impl Setup {
         Self {
             workload: Workload::Connection,
             folder: folder.to_path_buf(),
+            shared: folder.to_path_buf(),
             identity: None,
             workers: 2,
             // On loopback, a client's address is the one that it connects to.
@@ -85,10 +87,10 @@ impl Setup {
 
     /// Waits until correct data comes through the proxy.
     pub(super) fn wait_until_serving(&self, proxy: &mut dyn Alive) -> Result<()> {
-        match self.workload.front() {
+        match self.workload.protocol() {
             _ if self.workload.is_site() => site::proof::wait_until_serving(proxy, self),
-            Front::Udp => echo::wait_until_serving(proxy),
-            Front::Tcp | Front::Tls(_) => origin::wait_until_serving(proxy, FRONT, self.identity.as_ref()),
+            Protocol::Udp => echo::wait_until_serving(proxy),
+            _ => origin::wait_until_serving(proxy, FRONT, self.identity.as_ref()),
         }
     }
 
@@ -96,6 +98,14 @@ impl Setup {
     pub(super) fn request(&self) -> Result<Request> {
         let path = self.workload.document().path;
         if self.workload.is_site() { site::returning_visitor(self, path) } else { Ok(Request::bare(path)) }
+    }
+
+    /// The file by which a proxy verifies a server with TLS, which has the proxy's own certificate.
+    pub(super) fn authority(&self) -> String {
+        self.identity
+            .as_ref()
+            .map(|identity| identity.certificate_file.display().to_string())
+            .unwrap_or_default()
     }
 
     /// The file of the access log, if the load has one.
@@ -131,9 +141,14 @@ impl Setup {
 }
 
 impl Contender {
-    /// All contenders, in the order in which they take turns.
+    /// Every contender, in the order of the tables.
+    pub(super) fn every() -> impl Iterator<Item = Self> {
+        Self::value_variants().iter().copied()
+    }
+
+    /// Those that take part by default.
     pub(super) fn all() -> Vec<Self> {
-        Self::value_variants().iter().copied().filter(|contender| contender.is_default()).collect()
+        Self::every().filter(|contender| contender.is_default()).collect()
     }
 
     /// Whether the contender takes part by default. Another build of Cygnet does if its variable is set.
@@ -144,14 +159,17 @@ impl Contender {
     /// Whether the contender takes part in a load: HAProxy balances no UDP, Pen no requests, and the TLS library is
     /// irrelevant without TLS. Only nginx and Cygnet have all features of a site.
     pub(super) fn serves(self, workload: Workload) -> bool {
-        match (self, workload.front()) {
-            (Self::Haproxy, front) => front != Front::Udp && workload.feature().is_none(),
-            (Self::Caddy, _) => workload.is_http3(),
-            // Among so many connections to nginx, quinn closes some with CONNECTION_ID_LIMIT_ERROR.
-            (Self::Nginx, _) => workload != Workload::SiteIdleH3,
-            (Self::Pen, _) => !workload.is_site(),
-            (Self::CygnetFast, front) => matches!(front, Front::Tls(_)),
-            _ => true,
+        match self {
+            Self::Haproxy => {
+                workload.protocol() != Protocol::Udp && workload.feature().is_none_or(Feature::is_in_haproxy)
+            }
+            Self::Caddy => workload.is_http3(),
+            // nginx cannot check its servers, so its rest is not comparable. And among many idle connections to it, quinn
+            // closes some with CONNECTION_ID_LIMIT_ERROR.
+            Self::Nginx => !matches!(workload, Workload::Rest | Workload::SiteIdleH3),
+            Self::Pen => !workload.is_site(),
+            Self::CygnetFast => workload.key().is_some(),
+            Self::Cygnet | Self::CygnetOld => true,
         }
     }
 

@@ -11,7 +11,7 @@ use super::{Contender, Setup, write};
 use crate::process::{Running, find};
 use crate::sandbox::{API_SERVER, BACKLOG, FRONT, METRICS};
 use crate::site::{COOKIE, HSTS, OFFICE};
-use crate::workload::{Front, Workload};
+use crate::workload::{Protocol, Workload};
 
 /// A listening socket for each worker; large buffers for bulk, small ones where memory counts; one response ends a flow
 /// where each datagram is one.
@@ -49,8 +49,8 @@ fn stream(setup: &Setup) -> String {
         workload if workload.is_memory() => "4k",
         _ => "16k",
     };
-    let front = match (setup.workload.front(), &setup.identity) {
-        (Front::Tls(_), Some(identity)) => format!(
+    let front = match (setup.workload.protocol(), &setup.identity) {
+        (Protocol::Tls(_), Some(identity)) => format!(
             "        listen {FRONT} ssl reuseport backlog={BACKLOG};
         ssl_certificate {};
         ssl_certificate_key {};
@@ -60,12 +60,12 @@ fn stream(setup: &Setup) -> String {
             identity.certificate_file.display(),
             identity.key_file.display()
         ),
-        (Front::Udp, _) if setup.workload == Workload::UdpFlow => {
+        (Protocol::Udp, _) if setup.workload == Workload::UdpFlow => {
             format!(
                 "        listen {FRONT} udp reuseport;\n        proxy_requests 1;\n        proxy_responses 1;\n"
             )
         }
-        (Front::Udp, _) => format!("        listen {FRONT} udp reuseport;\n"),
+        (Protocol::Udp, _) => format!("        listen {FRONT} udp reuseport;\n"),
         _ => format!("        listen {FRONT} reuseport backlog={BACKLOG};\n"),
     };
     format!(
@@ -115,6 +115,13 @@ fn site(setup: &Setup) -> String {
         false => String::new(),
     };
     let feature = setup.workload.feature().map(|it| it.nginx_locations(setup)).unwrap_or_default();
+    let feature_upstream = match setup.workload.feature() {
+        Some(feature) => format!(
+            "    upstream feature {{ server {}; keepalive 1024; keepalive_requests 1000000000; }}\n",
+            feature.nginx_server(setup)
+        ),
+        None => String::new(),
+    };
     let log = match setup.access_log() {
         Some(file) => format!("{} combined buffer=64k flush=100ms", file.display()),
         None => "off".to_owned(),
@@ -136,7 +143,7 @@ fn site(setup: &Setup) -> String {
     proxy_set_header Host $host;
     proxy_set_header X-Forwarded-For $remote_addr;
     proxy_set_header X-Forwarded-Proto $scheme;
-{buffers}    upstream servers {{
+{buffers}{feature_upstream}    upstream servers {{
         hash $cookie_{COOKIE};
 {servers}        keepalive 1024;
         keepalive_requests 1000000000;
@@ -146,7 +153,7 @@ fn site(setup: &Setup) -> String {
         location = /old {{ return 301 $scheme://{NAME}/page; }}
         location ^~ /admin/ {{ allow {OFFICE}; deny all; proxy_pass http://servers; }}
         location ^~ /api/ {{ proxy_pass http://{API_SERVER}; }}
-        location ~ \.php$ {{ return 404; }}
+        location ~ \.bak$ {{ return 404; }}
         {feature}
         location / {{ proxy_pass http://servers; }}
     }}

@@ -8,7 +8,7 @@ use anyhow::Result;
 use super::Setup;
 use crate::process::{Running, find};
 use crate::sandbox::{BACKLOG, FRONT};
-use crate::workload::{Front, Handshake, Workload};
+use crate::workload::{Clients, Handshake, Protocol, Workload};
 
 /// Connection slots in each process: two descriptors each, and some to spare. UDP: flows at a time, through which it
 /// looks for each new one.
@@ -31,14 +31,14 @@ pub(super) fn start(setup: &Setup, log: &Path) -> Result<Running> {
         "-q".to_owned(),
         BACKLOG.to_string(),
     ]);
-    match (setup.workload.front(), &setup.identity) {
-        (Front::Tls(_), Some(identity)) => options.extend([
+    match (setup.workload.protocol(), &setup.identity) {
+        (Protocol::Tls(_), Some(identity)) => options.extend([
             "-E".to_owned(),
             identity.certificate_file.display().to_string(),
             "-K".to_owned(),
             identity.key_file.display().to_string(),
         ]),
-        (Front::Udp, _) => options.push("-U".to_owned()),
+        (Protocol::Udp, _) => options.push("-U".to_owned()),
         _ => {}
     }
     options.push(FRONT.to_owned());
@@ -54,9 +54,8 @@ pub(super) fn start(setup: &Setup, log: &Path) -> Result<Running> {
 /// The number of Pen processes. Two have different ticket keys, and cannot resume each other's sessions; and where
 /// memory counts, one is cheaper.
 fn processes(setup: &Setup) -> usize {
-    match setup.workload.handshake() {
-        Some(Handshake::Resumed12 | Handshake::Resumed13) => 1,
-        _ if setup.workload.is_memory() => 1,
+    match setup.workload.clients() {
+        Clients::Handshakes(Handshake::Resumed12 | Handshake::Resumed13) | Clients::Waiting => 1,
         _ => setup.workers,
     }
 }

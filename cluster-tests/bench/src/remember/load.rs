@@ -11,8 +11,10 @@ use cygnet_netlink::sockets::udp::{Inbox, Outbox};
 use socket2::{Domain, Socket, Type};
 
 use super::super::load::datagrams::DATAGRAM_BYTES;
-use super::super::load::fresh::Fresh;
+use super::super::load::exchange::Exchange;
+use super::super::load::fresh::{Closer, Fresh};
 use super::super::load::{Done, Load, Until, limits};
+use super::super::request::Request;
 use super::super::sandbox::FRONT;
 use super::super::workload::Workload;
 
@@ -70,7 +72,8 @@ pub(super) fn open(workload: Workload, rate: u32) -> Result<Box<dyn Load>> {
         pace.wait();
         connect_from(addresses.next()?)
     };
-    Ok(Box::new(Fresh::new(workload.together(), connect)))
+    let exchange = Exchange::of(workload, &Request::bare(workload.document().path).closing());
+    Ok(Box::new(Fresh::new(workload.together(), exchange, Closer::Server, connect)))
 }
 
 fn connect_from(address: Ipv4Addr) -> Result<TcpStream> {

@@ -144,7 +144,7 @@ pub(super) fn measure(args: &MeasureArgs) -> Result<Remembered> {
     let (stage, mut pair) =
         Stage::set_with(args.workload, |setup| Pair::start(args.contender, setup, args.memory))?;
     let mut load = load::open(args.workload, args.rate)?;
-    let kib = |pid: Option<u32>| pid.map_or(Ok(0), memory::settled);
+    let kib = |pid: Option<u32>| pid.map_or(Ok(0), |pid| memory::settled(pid, memory::total));
     let (own, peer, disk) = (kib(Some(stage.proxy.pid()))?, kib(pair.peer())?, pair.disk());
     let before = cpu::Sample::take(stage.proxy.pid())?;
     let done = load.run(Until::Time(Duration::from_secs(args.seconds.into())))?;
@@ -154,8 +154,8 @@ pub(super) fn measure(args: &MeasureArgs) -> Result<Remembered> {
         (args.memory == Memory::Shared).then(|| pair.wait_for_all(FORGOTTEN, SYNC_TIMEOUT)).transpose()?;
     let after_ms = millis(ended);
     let ns = cpu::Sample::take(stage.proxy.pid())?.since(&before);
-    ensure!(done.operations > 0 && done.errors == 0, "{done:?}");
-    let us = args.workload.cost(ns, &done);
+    ensure!(done.operations > 0, "{done:?}");
+    let us = args.workload.cost(ns as f64, &done);
     let own_kib = (own, kib(Some(stage.proxy.pid()))?);
     let shared = match clients {
         None => None,

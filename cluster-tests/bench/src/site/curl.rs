@@ -4,6 +4,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
+use crate::http1;
 use crate::peers::Setup;
 use crate::process::find;
 use crate::request::Request;
@@ -71,8 +72,7 @@ impl Response {
 
     /// The value of the first header with this name.
     pub(super) fn header(&self, name: &str) -> Option<&str> {
-        let mut headers = self.head.lines().filter_map(|line| line.split_once(':'));
-        headers.find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
+        http1::header(&self.head, name)
     }
 }
 

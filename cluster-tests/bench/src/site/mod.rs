@@ -7,7 +7,7 @@
 //! | `/old` | redirected to `/page` |
 //! | below `/admin`, unless from [`OFFICE`] | 403 |
 //! | below `/api` | sent to the API server |
-//! | ends with `.php` | 404 |
+//! | ends with `.bak` | 404 |
 //!
 //! A cookie selects the server, `X-Forwarded-For` and `X-Forwarded-Proto` are replaced, responses over TLS get HSTS,
 //! and server connections are pooled. `peers` has this in each proxy's syntax, and [`proof`] checks it.

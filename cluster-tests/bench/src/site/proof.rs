@@ -45,7 +45,7 @@ fn documents(curl: &Curl<'_>, visitor: &Request, is_tls: bool) -> Result<()> {
 
 fn rules(curl: &Curl<'_>, visitor: &Request) -> Result<()> {
     // The servers respond to these paths with 200, so each status is the proxy's.
-    for (path, expected) in [("/old", 301), ("/admin/echo", 403), ("/index.php", 404)] {
+    for (path, expected) in [("/old", 301), ("/admin/echo", 403), ("/index.bak", 404)] {
         let status = curl.get(&visitor.to(path))?.status;
         ensure!(status == expected, "{path}: status {status} instead of {expected}");
     }

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::measure::MeasureArgs;
 use super::process::{Running, wait_for};
 use super::sandbox::{self, FLOWS, FRONT};
-use super::{markdown, memory};
+use super::{markdown, memory, publish};
 pub(super) use proxy::Proxy;
 
 const SERVERS_PER_SITE: usize = 5;
@@ -38,6 +38,8 @@ pub(super) struct SitesArgs {
     /// The numbers of sites.
     #[arg(long, value_delimiter = ',', default_values = ["100", "1000", "10000"], value_parser = clap::value_parser!(u16).range(1..=13_000))]
     sites: Vec<u16>,
+    #[command(flatten)]
+    target: publish::Target,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -90,7 +92,9 @@ pub(super) fn run(args: &SitesArgs) -> Result<ExitCode> {
         "failed in the change",
         "failed in an upgrade",
     ];
-    print!("\n{}", markdown::table_with_other_builds(&header.map(str::to_owned), lines));
+    let table = markdown::table_with_other_builds(&header.map(str::to_owned), lines);
+    let contenders: Vec<_> = args.proxies.iter().map(|proxy| proxy.contender()).collect();
+    args.target.tables("sites", &contenders, &format!("\n{table}"))?;
     Ok(ExitCode::SUCCESS)
 }
 

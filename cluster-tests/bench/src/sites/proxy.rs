@@ -34,7 +34,7 @@ impl Proxy {
     }
 
     /// The same program in the other benchmarks.
-    const fn contender(self) -> Contender {
+    pub(super) const fn contender(self) -> Contender {
         match self {
             Self::Haproxy => Contender::Haproxy,
             Self::Caddy => Contender::Caddy,
