@@ -9,16 +9,16 @@ pub(crate) const MARK: &str = "FIGURE ";
 /// Environment variable: the file to which figures are appended. Default: `figures.txt` in the target folder.
 pub const FILE_VARIABLE: &str = "CYGNET_FIGURES";
 
-/// From this many runs on, the published limits are enforced: `make bars`, on an otherwise idle machine.
-const BARS_RUNS: usize = 20;
+/// From this many runs on, the published limits are enforced: `make matrix`, on an otherwise idle machine.
+const LIMIT_RUNS: usize = 20;
 /// With fewer runs, the requests that may fail in a planned move. One that connects just as the clients learn of the
 /// new holder may reach a node that does not know it (2 of 50,909 in 40 moves).
 const FAILURES_A_MOVE: u64 = 2;
 
-/// Whether this is a run of `make bars`. Only there do limits on time apply, because they depend on the machine.
+/// Whether this is a run of `make matrix`. Only there do limits on time apply, because they depend on the machine.
 #[must_use]
 pub fn is_benchmark() -> bool {
-    runs() >= BARS_RUNS
+    runs() >= LIMIT_RUNS
 }
 
 /// The number of requests that may fail in this many planned moves.

@@ -1,5 +1,5 @@
 //! The holder dies, loses its link, is cut off in silence, or freezes, and afterwards exactly one node has the address.
-//! In `make bars`, with advertisements every 50 ms, the longest gap that a client sees is under 250 ms.
+//! In `make matrix`, with advertisements every 50 ms, the longest gap that a client sees is under 250 ms.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The holder fails in every possible way, and another node takes over for the right reason. `make bars` runs each
+//! The holder fails in every possible way, and another node takes over for the right reason. `make matrix` runs each
 //! case twenty times, and holds the gap that a client sees to the published limit.
 
 use std::time::{Duration, Instant};

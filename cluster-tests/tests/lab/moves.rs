@@ -1,6 +1,6 @@
 //! The address moves on purpose, there and back, and no connection breaks: established ones go on through the node that they were
 //! made to, new ones are handed to the new holder before the address moves. Afterwards no rules are left in any kernel, even
-//! after failures. CI makes a few moves, `make bars` fifty.
+//! after failures. CI makes a few moves, `make matrix` fifty.
 
 mod agreement;
 mod both;

@@ -141,7 +141,7 @@ fn keeps_address_under_load(what: &str, interval_ms: u64) -> Result<()> {
 }
 
 #[test]
-#[ignore = "make bars"]
+#[ignore = "make matrix"]
 fn an_overloaded_machine_keeps_the_address_with_10_ms_advertisements() -> Result<()> {
     enter::alone(|| keeps_address_under_load("overload, adverts every 10 ms in real time", 10))
 }
@@ -149,7 +149,7 @@ fn an_overloaded_machine_keeps_the_address_with_10_ms_advertisements() -> Result
 /// Linux 6.12 and later schedule short time slices early, so the result is the same as with real-time priority. On older kernels
 /// a busy machine may flap below 50 ms, as the event at the start warns.
 #[test]
-#[ignore = "make bars"]
+#[ignore = "make matrix"]
 fn an_overloaded_machine_keeps_the_address_without_realtime_priority() -> Result<()> {
     enter::alone_with(Rights::UserNamespace, || {
         let urgency = thread::spawn(make_urgent).join().map_err(|_| anyhow!("it panicked"))??;

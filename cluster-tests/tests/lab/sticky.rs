@@ -1,5 +1,5 @@
 //! Clients and their servers: the same server before and after a failover, and many clients that reach the peer while no
-//! connection waits for it: 20,000 in CI, 100,000 in `make bars`.
+//! connection waits for it: 20,000 in CI, 100,000 in `make matrix`.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
 use cygnet_lab::probe::{self, Probe, Report};
 use cygnet_lab::scenario::CygnetPair;
 
-/// How many clients are to be replicated, in CI and in `make bars`.
+/// How many clients are to be replicated, in CI and in `make matrix`.
 const CLIENTS: [u32; 2] = [20_000, 100_000];
 /// The number of clients that may be lost: to a bucket that overflows by chance (one run in a hundred), or to a thread
 /// that is descheduled while it locks a bucket.
@@ -26,7 +26,7 @@ const WAITING: [u32; 2] = [10_000, 20_000];
 /// The allowed growth of p99 on a small machine that also writes 100,000 entries to two disks. That no connection waits
 /// for the log is shown where the log stands still: see [`STANDSTILL_P99_US`].
 const P99_SLACK_US: u64 = 50_000;
-/// The limit on p99 while nothing can be committed, in CI and in `make bars`. A connection that depended on the log
+/// The limit on p99 while nothing can be committed, in CI and in `make matrix`. A connection that depended on the log
 /// would wait seconds for the quorum.
 const STANDSTILL_P99_US: [u32; 2] = [1_000_000, 100_000];
 
@@ -154,7 +154,7 @@ fn ten_thousands_of_sticky_entries_replicate_while_clients_are_served() -> Resul
             ),
         );
         ensure!(with.failures() == 0, "{:?}", with.failed);
-        // An unoptimised program saturates two processors at this rate, so only `make bars` holds the latency.
+        // An unoptimised program saturates two processors at this rate, so only `make matrix` holds the latency.
         let limit = without.latency_us.p99.max(1000) * 2 + P99_SLACK_US;
         ensure!(
             !is_benchmark() || with.latency_us.p99 <= limit,

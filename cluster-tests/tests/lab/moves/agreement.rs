@@ -151,7 +151,7 @@ fn two_holders_in_contact_do_not_take_the_clients_from_each_other() -> Result<()
     })
 }
 
-/// `make bars` makes 200.
+/// `make matrix` makes 200.
 #[test]
 fn switchovers_break_nothing_although_a_tenth_of_the_packets_between_the_nodes_is_lost() -> Result<()> {
     enter::lab(|| {

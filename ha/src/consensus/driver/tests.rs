@@ -351,7 +351,7 @@ async fn a_flood_of_clients_reaches_the_other_node_without_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "make bars"]
+#[ignore = "make matrix"]
 async fn a_hundred_thousand_clients_reach_the_other_node_within_five_seconds() {
     let took = replicate_a_hundred_thousand_clients().await;
     assert!(took < Duration::from_secs(5), "{took:?}");

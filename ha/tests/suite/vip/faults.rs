@@ -221,7 +221,7 @@ fn the_election_thread_runs_in_real_time_where_that_is_allowed() {
 
 /// Needs a machine whose host never withholds a processor for 50 ms.
 #[test]
-#[ignore = "make bars"]
+#[ignore = "make matrix"]
 fn elections_at_twenty_milliseconds_are_stable_on_a_busy_machine() {
     in_lab("faults::elections_at_twenty_milliseconds_are_stable_on_a_busy_machine", || {
         let mut lab = Lab::new(&["a", "b"]);
