@@ -42,12 +42,12 @@ const LIMITS: &[(Workload, Measure, f64)] = &[
     (Workload::SiteFile100k, Measure::Calls, 9.5),
     (Workload::SitePhp, Measure::Calls, 19.5),
     // accept4, socket, the delayed ACK (setsockopt, which saves a segment), its source (two setsockopt, bind), connect,
-    // keepalive (four setsockopt), two registrations, three reads, two writes, a shutdown, two closes: 21. The rest is
+    // two registrations, three reads, two writes, a shutdown, two closes: 17. The rest is
     // epoll_wait, and an accept that finds no client.
-    (Workload::Connection, Measure::Calls, 22.0),
+    (Workload::Connection, Measure::Calls, 18.0),
     // One more read and write for the handshake, and the library's getpid, up to six times.
-    (Workload::TlsFullEcdsa, Measure::Calls, 31.0),
-    (Workload::TlsResume13, Measure::Calls, 30.0),
+    (Workload::TlsFullEcdsa, Measure::Calls, 27.0),
+    (Workload::TlsResume13, Measure::Calls, 26.0),
     // The datagrams that wait share a call, and a new flow reuses the socket of one that has ended.
     (Workload::UdpEcho, Measure::Calls, 3.0),
     (Workload::UdpFlow, Measure::Calls, 3.0),

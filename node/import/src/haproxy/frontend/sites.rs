@@ -22,6 +22,8 @@ const HOSTS_MIN: usize = 32;
 const STEPS_MAX: usize = 2_000_000;
 /// Maximum number of sites whose rules do not fit. Finding that out is slow.
 const FAILURES_MAX: usize = 16;
+/// Maximum number of the frontend's lines that each of its sites refers to.
+const RELATED_MAX: usize = 256;
 
 /// The hosts of one site, and their rules.
 pub(super) struct Part {
@@ -191,7 +193,7 @@ pub(super) fn entries<'a>(cx: &mut Translation<'a>, whole: &Entry<'a>, parts: Ve
     };
     shared.related = frontend.iter().filter(is_shared).map(|line| line.id).collect();
     shared.related.sort_by_key(|line| !cx.notes.has_loss(*line));
-    shared.related.truncate(RULES_MAX);
+    shared.related.truncate(RELATED_MAX);
     if let Some(source) = listener.options.source("strict-sni") {
         refuse_unknown_names(cx, &shared, source);
     }

@@ -345,6 +345,7 @@ impl EventLoop {
             .prune(|key| connections.get(key).is_none_or(|connection| !connection.is_in_handshake()));
         self.connections.limit_responses(&mut self.local);
         self.visit_connections();
+        self.connections.exchanges.visit();
         self.follow_plan();
         if self.reviewer.tick(&plan, &self.connections) {
             self.datagrams.end_refused(&self.local);
@@ -363,7 +364,7 @@ impl EventLoop {
             {
                 connection.keep_sticky(key, &self.connections.exchanges, &self.local);
                 if let Some(connection) = connection.tcp_mut() {
-                    connection.sample_data(&self.local);
+                    connection.visit(&self.local);
                 }
             }
         }

@@ -20,7 +20,7 @@ use crate::proxy::io::slots::Key;
 use crate::proxy::io::stream::Stream;
 use crate::proxy::pool::Pool;
 use crate::proxy::pool::idle::{Idle, Scope, Standing};
-use crate::proxy::upstream::ServerConnection;
+use crate::proxy::upstream::{ServerConnection, start_keepalive};
 use crate::proxy::worker_local::WorkerLocal;
 use crate::tls::Session;
 
@@ -101,6 +101,9 @@ impl Attempt {
         let position = connection.position() as usize;
         let (stream, lease) = connection.into_parts();
         let lease = lease?;
+        if request.route.script.is_none() {
+            start_keepalive(&stream.socket, &request.route.service.settings);
+        }
         let server = if request.route.script.is_some() {
             let key = local.requests.pool.add(&stream, request.exchange, &local.reactor).ok()?;
             AnyTransport::FastCgi(FastCgiServer::new(key, stream, request.facts))
@@ -128,6 +131,13 @@ impl Attempt {
             request.over_http1(connection, idle.stream, idle.scope)
         };
         Some(Self { server, lease, position, is_reused: true, unconfirmed_since: Some(local.now) })
+    }
+
+    /// The connections of HTTP have it from their start, because they outlive their requests.
+    pub(super) fn start_keepalive(&mut self, service: &ServicePlan) {
+        if let AnyTransport::FastCgi(server) = &mut self.server {
+            server.start_keepalive(service);
+        }
     }
 
     pub(super) fn transport(&mut self) -> &mut impl Transport {

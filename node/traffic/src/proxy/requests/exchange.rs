@@ -156,6 +156,11 @@ impl Exchange {
         forwarding.record(tx, signal);
     }
 
+    pub(super) fn start_keepalive(&mut self) {
+        let (forwarding, tx) = self.upstream_mut();
+        forwarding.start_keepalive(tx);
+    }
+
     pub(super) fn try_dequeue(&mut self, client: &impl ClientFacts, local: &mut WorkerLocal) -> bool {
         let (forwarding, tx) = self.upstream_mut();
         forwarding.try_dequeue(tx, client, local)

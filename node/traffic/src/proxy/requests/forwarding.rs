@@ -142,6 +142,12 @@ impl Forwarding {
         tx.outgoing.unsent_length() + pending
     }
 
+    pub(super) fn start_keepalive(&mut self, tx: &Transaction) {
+        if let (Some(service), Some(attempt)) = (tx.service(), &mut self.attempt) {
+            attempt.start_keepalive(service);
+        }
+    }
+
     pub(super) fn response_memory(&mut self) -> usize {
         self.attempt.as_mut().map_or(0, |attempt| attempt.transport().unread_memory())
     }

@@ -17,6 +17,7 @@ use crate::http::rules::History;
 use crate::outcome::Outcome;
 use crate::plan::{Plan, ServerState, ServicePlan};
 use crate::proxy::io::buffers::Buffers;
+use crate::proxy::io::cursor::Cursor;
 use crate::proxy::io::slots::{Key, Slots};
 use crate::proxy::io::splice::FilledPipe;
 use crate::proxy::pool::Pool;
@@ -34,6 +35,7 @@ pub(crate) struct ExchangeTable {
     #[expect(clippy::vec_box, reason = "the table holds them in boxes")]
     spare: Vec<Box<Exchange>>,
     router: Router,
+    visit_cursor: Cursor,
 }
 
 /// The calls of a client's driver.
@@ -265,6 +267,15 @@ impl ExchangeTable {
         let expired = expired.into_iter().filter_map(|slot| self.entries.key_at(slot));
         let woken = local.requests.sleeping.drain().map(|key| (key, Signal::Wake));
         expired.map(|key| (key, Signal::Timeout)).chain(woken).collect()
+    }
+
+    /// Starts the keepalive of the requests that have lasted until now, for a part of the table.
+    pub(crate) fn visit(&mut self) {
+        for slot in self.visit_cursor.advance(self.entries.slots()) {
+            if let Some(exchange) = self.entries.key_at(slot).and_then(|key| self.entries.get(key)) {
+                exchange.start_keepalive();
+            }
+        }
     }
 
     pub(crate) fn owner_of(&mut self, key: Key) -> Option<Owner> {

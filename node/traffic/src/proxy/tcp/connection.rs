@@ -304,10 +304,10 @@ impl Connection {
         }
     }
 
-    /// Counts the client of a relay as served if it has carried data since the last call.
-    pub(crate) fn sample_data(&mut self, local: &WorkerLocal) {
+    /// Starts the keepalive of a relay's server, and counts its client as served if it has carried data since the last call.
+    pub(crate) fn visit(&mut self, local: &WorkerLocal) {
         if let State::Relay(relay) = &mut self.state {
-            relay.sample_data(&self.client, local);
+            relay.visit(&self.client, local);
         }
     }
 

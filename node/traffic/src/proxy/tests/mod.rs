@@ -178,15 +178,7 @@ impl Stand {
 
     /// The kernel's state of the socket that serves `client`: its state and its timer, as in /proc/net/tcp.
     fn in_kernel(&self, client: SocketAddr) -> Option<[String; 2]> {
-        let shown = |address: SocketAddr| match address.ip() {
-            IpAddr::V4(ip) => format!("{:08X}:{:04X}", u32::from_ne_bytes(ip.octets()), address.port()),
-            IpAddr::V6(_) => panic!("{address} is in another file"),
-        };
-        let (own, client) = (shown(self.listen), shown(client));
-        let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
-        let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-        let line = lines.find(|words| words.get(1..3) == Some(&[&*own, &*client]))?;
-        Some([line[3].to_owned(), line[5].to_owned()])
+        socket_in_kernel(self.listen, client)
     }
 
     /// Whether the kernel sends keepalive probes to this client.
@@ -198,6 +190,19 @@ impl Stand {
         let events = self.events.after(0);
         events.iter().filter(|event| format!("{}; {}", event.what, event.why).contains(words)).count()
     }
+}
+
+/// The state and the timer of a socket, as in /proc/net/tcp.
+fn socket_in_kernel(own: SocketAddr, peer: SocketAddr) -> Option<[String; 2]> {
+    let shown = |address: SocketAddr| match address.ip() {
+        IpAddr::V4(ip) => format!("{:08X}:{:04X}", u32::from_ne_bytes(ip.octets()), address.port()),
+        IpAddr::V6(_) => panic!("{address} is in another file"),
+    };
+    let (own, peer) = (shown(own), shown(peer));
+    let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+    let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let line = lines.find(|words| words.get(1..3) == Some(&[&*own, &*peer]))?;
+    Some([line[3].to_owned(), line[5].to_owned()])
 }
 
 /// Requests the server's name, and reads it to the end of the connection.

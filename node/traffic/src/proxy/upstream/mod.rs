@@ -29,11 +29,10 @@ use std::time::Duration;
 
 use cygnet_config::model::{Endpoint, ProxyVersion};
 use cygnet_netlink::sockets::stream::{self, Origin};
-use rustix::net::sockopt;
 
 use self::downstream::Downstream;
 use self::failure::{ConnectFailure, FailedConnect, is_exhaustion, is_refusal};
-pub(crate) use self::server::ServerConnection;
+pub(crate) use self::server::{ServerConnection, start_keepalive};
 use self::source::{connect_from, connect_from_any};
 use crate::availability::{Change, Evidence};
 use crate::balance::{Choice, NoServer, Pick, QueueEnd};
@@ -42,7 +41,7 @@ use crate::plan::{Lease, ServerPlan, ServicePlan, SourceAddress, Standing};
 use crate::proxy::io::proxy_protocol;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
-use crate::proxy::io::socket::{Socket, set_keepalive_time};
+use crate::proxy::io::socket::Socket;
 use crate::proxy::io::stream::{HANDSHAKE_TIMEOUT, Stream};
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Stage, Status};
@@ -656,11 +655,5 @@ fn connect_tcp(
             connect_from(service, [origin, Origin::Kernel], connect, report)
         }
     };
-    let fd = connected.map_err(ConnectFailure::classify)?;
-    if let Some(time) = service.settings.keepalive_time {
-        set_keepalive_time(&fd, time).map_err(|error| ConnectFailure::Local(error.into()))?;
-    } else if service.settings.keepalive {
-        sockopt::set_socket_keepalive(&fd, true).map_err(|error| ConnectFailure::Local(error.into()))?;
-    }
-    Ok(fd)
+    connected.map_err(ConnectFailure::classify)
 }

@@ -3,8 +3,12 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use cygnet_config::model::Service;
+use rustix::net::sockopt::set_socket_keepalive;
+
 use crate::balance;
 use crate::plan::{Lease, ServerShard, ServerState, ServicePlan, ServiceShard};
+use crate::proxy::io::socket::{Socket, set_keepalive_time};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::io::timeouts::TICK;
 use crate::proxy::worker_local::WorkerLocal;
@@ -84,6 +88,19 @@ impl ServerConnection {
             refresh_sticky(sticky_key, position, service, local);
         }
     }
+}
+
+/// Applies the service's `keepalive` to a connection to a server.
+///
+/// That takes four system calls, and most connections end long before their first probe. So one that serves a single
+/// client waits until the worker's periodic visit finds it.
+pub(crate) fn start_keepalive(socket: &Socket, settings: &Service) {
+    // Only a Unix socket refuses these options, and its peer cannot vanish.
+    let _ = match settings.keepalive_time {
+        Some(time) => set_keepalive_time(socket.fd(), time),
+        None if settings.keepalive => set_socket_keepalive(socket.fd(), true),
+        None => Ok(()),
+    };
 }
 
 fn next_refresh(service: &ServicePlan, local: &WorkerLocal) -> u32 {

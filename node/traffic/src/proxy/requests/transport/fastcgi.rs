@@ -5,6 +5,7 @@ use cygnet_base::time::Time;
 use super::{Broken, Transport};
 use crate::http::fastcgi::{self, Failure, ResponseReader};
 use crate::http::message::{ParsedResponse, Part, RequestFacts};
+use crate::plan::ServicePlan;
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
@@ -18,6 +19,7 @@ use crate::proxy::requests::awaited::Awaited;
 use crate::proxy::requests::outgoing::Outgoing;
 use crate::proxy::requests::route::Route;
 use crate::proxy::requests::transaction::Transaction;
+use crate::proxy::upstream::start_keepalive;
 use crate::proxy::worker_local::WorkerLocal;
 use crate::tls::Session;
 
@@ -30,6 +32,7 @@ pub(in crate::proxy::requests) struct FastCgiServer {
     /// The bytes of the body that the stream has got.
     body_sent: u64,
     has_received: bool,
+    has_keepalive: bool,
     /// Whether the client waits for status 100 before it sends its body. FastCGI has no such response.
     owes_continue: bool,
 }
@@ -53,7 +56,14 @@ impl FastCgiServer {
             sending: Sending::Unsent,
             body_sent: 0,
             has_received: false,
+            has_keepalive: false,
             owes_continue: request.expects_continue,
+        }
+    }
+
+    pub(crate) fn start_keepalive(&mut self, service: &ServicePlan) {
+        if !std::mem::replace(&mut self.has_keepalive, true) {
+            start_keepalive(&self.stream.socket, &service.settings);
         }
     }
 

@@ -39,6 +39,8 @@ pub(super) struct Duplex {
     pub(super) down: Half,
     /// The server has failed: the client gets what has arrived from it, and the client's input is discarded.
     pub(super) server_failed: bool,
+    /// Whether [`start_keepalive`](crate::proxy::upstream::start_keepalive) was called for the server.
+    pub(super) has_keepalive: bool,
     /// Sampled only after the server has closed.
     pub(super) acks: AckProgress,
     /// The count of bytes at the last sample, modulo a prime so that it fits into padding.
@@ -48,7 +50,15 @@ pub(super) struct Duplex {
 impl Duplex {
     pub(super) fn new(server: ServerConnection, early_data: Vec<u8>) -> Self {
         let (up, down) = (Half::with_early_data(early_data), Half::default());
-        Self { server, up, down, server_failed: false, acks: AckProgress::default(), sampled_bytes: 0 }
+        Self {
+            server,
+            up,
+            down,
+            server_failed: false,
+            has_keepalive: false,
+            acks: AckProgress::default(),
+            sampled_bytes: 0,
+        }
     }
 
     /// Whether the count of bytes has changed since the last call. It misses one change in 251.

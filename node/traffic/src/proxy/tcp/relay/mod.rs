@@ -30,7 +30,7 @@ use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
 use crate::proxy::reporting::stage::{Stage, Status, Step, Termination};
 use crate::proxy::requests::client::ClientFacts;
-use crate::proxy::upstream::ServerConnection;
+use crate::proxy::upstream::{ServerConnection, start_keepalive};
 use crate::proxy::worker_local::WorkerLocal;
 
 pub(super) struct Relay {
@@ -200,7 +200,10 @@ impl Relay {
         self.duplex.server.keep_sticky(client.sticky_key(), &client.service, local);
     }
 
-    pub(super) fn sample_data(&mut self, client: &Client, local: &WorkerLocal) {
+    pub(super) fn visit(&mut self, client: &Client, local: &WorkerLocal) {
+        if !std::mem::replace(&mut self.duplex.has_keepalive, true) {
+            start_keepalive(&self.duplex.server.stream.socket, &client.service.settings);
+        }
         observe::sample_data(&mut self.duplex, client, local);
     }
 

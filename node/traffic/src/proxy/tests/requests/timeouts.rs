@@ -140,3 +140,25 @@ fn errors_have_the_operators_pages() {
     assert_eq!(client.head().header("content-length"), Some("12"));
     expect_page(&mut client, 503);
 }
+
+#[test]
+fn a_connection_to_a_server_that_lasts_gets_keepalive_in_each_protocol() {
+    let script = "http.balance = 'request'\nrule = [{ scripts = '/index.php', fallback = '/index.php', fastcgi.root = '/srv' }]";
+    for keys in ["", "http.balance = 'request'", script] {
+        let origin = Origin::new();
+        let mut stand = Stand::with_workers(1, &[], None);
+        let (listen, server) = (stand.listen, origin.address());
+        let text =
+            format!("[[service]]\nname = 'web'\nlisten = ['{listen}']\nservers = ['{server}']\n{keys}");
+        stand.config = cygnet_config::parse_cluster(&text, "c").unwrap();
+        stand.config.services[0].check = None;
+        stand.apply();
+        let _client = stand.client(GET);
+        let accepted = origin.accept();
+        let proxy = accepted.0.get_ref().peer_addr().unwrap();
+        let timer = || crate::proxy::tests::socket_in_kernel(proxy, server).map(|[_, timer]| timer);
+        wait_for(&format!("keepalive with {keys:?}"), || {
+            timer().is_some_and(|timer| timer.starts_with("02:"))
+        });
+    }
+}
