@@ -14,7 +14,7 @@ use cygnet_ha::vip::core::{
 use cygnet_ha::vip::election::vrrp::PRIORITY_RESIGNS;
 use cygnet_ha::vip::holder::Holder;
 use cygnet_ha::vip::peers::message::PeerMessage;
-use cygnet_ha::vip::ranking::fitness::Fitness;
+use cygnet_ha::vip::ranking::fitness::{AddressFitness, Backlogs, CheckResult, Fitness};
 use cygnet_ha::vip::watch::{WatchSettings, Watcher};
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_netlink::guard::NoticeHash;
@@ -65,6 +65,9 @@ pub struct Elections {
     is_able: bool,
     allowed: Readiness,
     delays_reclaim: bool,
+    /// The results of the node's checks: those of its services, for each address, and that of its configuration.
+    results: Vec<(&'static str, Vec<CheckResult>)>,
+    backlogs: Backlogs,
     /// The adverts of each router.
     sent: Vec<Sent>,
     /// The roles after the last turn.
@@ -142,6 +145,8 @@ impl Elections {
             is_able: false,
             allowed: Readiness { ready: true, ..Readiness::default() },
             delays_reclaim: false,
+            results: Vec::new(),
+            backlogs: Backlogs::default(),
             roles: Vec::new(),
             has_ended: false,
             mutation,
@@ -232,11 +237,13 @@ impl Elections {
         self.input(local, Input::Ready(self.readiness()));
     }
 
-    /// Sets the readiness that a feature has decided. True if it is new.
-    pub fn set_readiness(&mut self, local: Time, allowed: Readiness) -> bool {
-        let is_new = self.allowed != allowed;
+    /// Sets the readiness and the backlogs that a feature has found. True if they are new.
+    pub fn set_readiness(&mut self, local: Time, (allowed, backlogs): (Readiness, Backlogs)) -> bool {
+        let is_new = self.allowed != allowed || self.backlogs != backlogs;
         if is_new {
             self.allowed = allowed;
+            self.backlogs = backlogs;
+            self.input(local, Input::Fitness(self.fitness()));
             self.input(local, Input::Ready(self.readiness()));
         }
         is_new
@@ -258,11 +265,7 @@ impl Elections {
     pub fn readiness(&self) -> Readiness {
         match self.is_able {
             true => Readiness { delays_reclaim: self.delays_reclaim, ..self.allowed.clone() },
-            false => Readiness {
-                reason: "a listener is gone".to_owned(),
-                backlogs: self.allowed.backlogs.clone(),
-                ..Readiness::default()
-            },
+            false => Readiness { reason: "a listener is gone".to_owned(), ..Readiness::default() },
         }
     }
 
@@ -282,15 +285,34 @@ impl Elections {
     }
 
     /// Feeds the results of the node's checks, and whether the cluster link is down.
-    pub fn notice(&mut self, local: Time, fitness: Fitness, cut_off: bool) {
-        self.input(local, Input::Fitness(fitness));
+    pub fn notice(&mut self, local: Time, results: Vec<(&'static str, Vec<CheckResult>)>, cut_off: bool) {
+        self.results = results;
+        self.input(local, Input::Fitness(self.fitness()));
         self.input(local, Input::CutOff(cut_off));
     }
 
+    fn fitness(&self) -> Fitness {
+        let of_log = self.backlogs.result();
+        let all = of_log.iter().chain(self.results.iter().flat_map(|(_, results)| results));
+        let mut fitness = Fitness::new(&Vec::from_iter(all.cloned()));
+        for (vip, results) in &self.results {
+            fitness.by_vip.insert((*vip).to_owned(), AddressFitness::of(of_log.iter().chain(results)));
+        }
+        fitness.backlogs = self.backlogs.clone();
+        fitness
+    }
+
+    /// The kernel refuses the next adverts of the first address, until its router gives way.
+    pub fn fail_adverts(&mut self, local: Time) {
+        for _ in 0..3 {
+            self.input(local, Input::NotSent { router: self.ids()[0], why: "not permitted".to_owned() });
+        }
+    }
+
     /// Hands the first address, and its sync group, over to another node.
-    pub fn switch_over(&mut self, local: Time) {
+    pub fn switch_over(&mut self, local: Time, request: MoveRequest) {
         let vips = self.settings.first().map(|settings| settings.name.clone()).into_iter().collect();
-        self.input(local, Input::Move { ticket: 0, request: MoveRequest { vips, ..MoveRequest::default() } });
+        self.input(local, Input::Move { ticket: 0, request: MoveRequest { vips, ..request } });
     }
 
     /// For how long connections have gone on after a move that is over since then.

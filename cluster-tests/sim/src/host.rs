@@ -10,6 +10,7 @@ use cygnet_ha::consensus::{Committed, ProposeError, Status};
 use cygnet_ha::state::{Kind, State};
 use cygnet_ha::vip::VipView;
 use cygnet_ha::vip::core::Readiness;
+use cygnet_ha::vip::ranking::fitness::Backlogs;
 
 use crate::daemon::Daemon;
 use crate::directory::Directory;
@@ -54,7 +55,7 @@ pub struct Host<'w> {
 pub(crate) struct Output {
     pub(crate) requests: Vec<(Ticket, Input)>,
     pub(crate) connection_frames: Vec<(u64, Vec<u8>)>,
-    pub(crate) readiness: Option<Readiness>,
+    pub(crate) readiness: Option<(Readiness, Backlogs)>,
     pub(crate) delays_reclaim: Option<bool>,
     pub(crate) wakes: Option<Time>,
     pub(crate) publishes: bool,
@@ -92,7 +93,7 @@ impl Host<'_> {
     }
 
     /// Sets whether the node may hold addresses. A fault of the class `Readiness` overrides it.
-    pub fn set_readiness(&mut self, readiness: Readiness) {
+    pub fn set_readiness(&mut self, readiness: (Readiness, Backlogs)) {
         self.output.readiness = Some(readiness);
     }
 

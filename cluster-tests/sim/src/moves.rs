@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use cygnet_base::time::Time;
+use cygnet_ha::vip::core::MoveRequest;
+
+use crate::elections::Elections;
 use crate::faults::Ending;
 use crate::ledger::{Violation, ensure};
 use crate::machine::Machine;
@@ -30,12 +34,17 @@ impl World {
     pub fn switch_over(&mut self) {
         let holders = self.holders();
         let Some(&node) = holders.first().filter(|node| self.machine(**node).runs()) else { return };
+        self.trace.note(self.now, node, format_args!("is to hand the address over"));
+        self.command_elections(node, |elections, local| elections.switch_over(local, MoveRequest::default()));
+    }
+
+    /// Does something to a node's elections that may move the address.
+    pub fn command_elections(&mut self, node: u64, command: impl FnOnce(&mut Elections, Time)) {
         let now = self.now;
-        self.trace.note(now, node, format_args!("is to hand the address over"));
         let machine = self.machine(node);
         let local = machine.clock.at(now);
         if let Some(elections) = &mut machine.elections {
-            elections.switch_over(local);
+            command(elections, local);
         }
         self.stir();
         self.watch.commanded = now;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use cygnet_ha::vip::ranking::RANK_LOW;
-use cygnet_ha::vip::ranking::fitness::{AddressFitness, Check, CheckResult, CheckState, Fitness, Subject};
+use cygnet_ha::vip::ranking::fitness::{Check, CheckResult, CheckState, Subject};
 use cygnet_netlink::guard::NoticeHash;
 
 use crate::faults::Ending;
@@ -110,16 +110,12 @@ impl World {
         if let Some(elections) = &mut machine.elections {
             let lost = (0..lost).map(|it| without_servers(format!("s{it}")));
             let www: Vec<_> = lost.chain(machine.results.iter().cloned()).collect();
-            let mut fitness = Fitness::new(&www);
+            let mut results = vec![("www", www)];
             if is_independent {
-                let mail: Vec<_> =
-                    (0..machine.lost_mail).map(|it| without_servers(format!("m{it}"))).collect();
-                fitness.all = AddressFitness::of(www.iter().chain(&mail));
-                fitness.by_vip =
-                    [("www".into(), AddressFitness::of(&www)), ("mail".into(), AddressFitness::of(&mail))]
-                        .into();
+                let mail = (0..machine.lost_mail).map(|it| without_servers(format!("m{it}")));
+                results.push(("mail", mail.collect()));
             }
-            elections.notice(local, fitness, unplugged);
+            elections.notice(local, results, unplugged);
         }
         // The node may not have turned since its clock was changed.
         self.wake_vip(node);

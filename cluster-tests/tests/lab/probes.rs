@@ -110,6 +110,8 @@ fn a_preferred_node_waits_for_its_path_test_after_a_start_and_after_a_drain() ->
         wait_for(all.node("lb1")?, &["active=lb2"])?;
         close()?;
         all.node("lb1")?.json(&["node", "ready"])?;
+        // At this moment the test has no result yet, or lb2 does not know that lb1 is ready.
+        is_refused(all.node("lb2")?, &["switchover", "--yes"], "lb1")?;
         stays_away(&all)
     })
 }

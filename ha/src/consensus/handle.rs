@@ -12,7 +12,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
 use cygnet_base::authority::fingerprint;
-use cygnet_base::events::Severity;
+use cygnet_base::events::{DETAIL, Severity};
 use cygnet_base::secrets::{CertificateSet, TicketSet};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -145,14 +145,16 @@ impl Handle {
             runtime::Handle::try_current().map_err(|error| StartError::Thread(error.to_string()))?;
         let core = open_core(&settings)?;
         let listeners = listen_on(&own, listening)?;
-        let (severity, why) = match &settings.security {
-            Some(_) => (Severity::Info, "the links are encrypted with certificates of the cluster's CA"),
-            None => (Severity::Warning, "`insecure`: the links are neither encrypted nor authenticated"),
+        let (severity, kind, why) = match &settings.security {
+            Some(_) => (Severity::Info, "", "the links are encrypted with certificates of the cluster's CA"),
+            None => {
+                (Severity::Warning, DETAIL, "`insecure`: the links are neither encrypted nor authenticated")
+            }
         };
         let addresses: Vec<String> = own.addresses().map(|address| address.to_string()).collect();
         let what = format!("this node listens for the other nodes on {}", addresses.join(" and "));
         if !listeners.is_empty() {
-            settings.events.record(severity, "cluster", what, why);
+            settings.events.record_kind(severity, "cluster", kind, what, why);
         }
         let (inbox, inputs) = sync_channel(INBOX_INPUTS);
         let (words_in, words) = mpsc::channel(MESSAGE_QUEUE_MAX);

@@ -1,4 +1,4 @@
-//! The catch-up after a start, and the backlog of an unfit node, as the reconciler passes them to the elections.
+//! The catch-up after a start, and the backlog of an unfit node, as the reconciler reports them.
 //!
 //! 1. An unfit node does not keep the address while a fitter one could hold it.
 //! 2. An unfit node does not take the address from a holder that is as fit, or fitter. So fitness never flaps it.
@@ -10,8 +10,10 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 use cygnet_daemon::features::cluster::fitness::{backlogs, exclusion, has_caught_up};
 use cygnet_daemon::shared::view::CHANGE_TIME;
+use cygnet_ha::spread::LogState;
 use cygnet_ha::vip::core::Readiness;
-use cygnet_ha::vip::ranking::{BETTER_FOR, Backlogs, WORSE_FOR};
+use cygnet_ha::vip::ranking::fitness::Backlogs;
+use cygnet_ha::vip::ranking::{BETTER_FOR, WORSE_FOR};
 
 use crate::feature::{Feature, Processes};
 use crate::host::{Host, Ticket};
@@ -99,7 +101,7 @@ impl Feature for Fitness {
         }
         let readiness = self.readiness(process, host);
         let machine = host.world.node(host.id.node);
-        ensure(!(readiness.ready && machine.has_stored_removal && machine.has_log(host.id)), || {
+        ensure(!(readiness.0.ready && machine.has_stored_removal && machine.has_log(host.id)), || {
             format!("node {} was removed, and stands for election", machine.id)
         })?;
         host.set_readiness(readiness);
@@ -122,16 +124,18 @@ impl Feature for Fitness {
 }
 
 impl Fitness {
-    fn readiness(&self, process: &CatchUp, host: &Host<'_>) -> Readiness {
-        let counts = process.is_over && self.flaw != Some(Flaw::NoHandicap);
-        let mut backlogs = if counts { backlogs(host.view) } else { Backlogs::default() };
-        if self.flaw == Some(Flaw::YieldToAll) {
-            backlogs.peers.clear();
+    fn readiness(&self, process: &CatchUp, host: &Host<'_>) -> (Readiness, Backlogs) {
+        // No address is spread here, and a new version or leader is no reason for a move.
+        let mut backlogs = Backlogs { log: LogState::default(), ..backlogs(host.view, process.is_over) };
+        match self.flaw {
+            Some(Flaw::NoHandicap) => backlogs = Backlogs::default(),
+            Some(Flaw::YieldToAll) => backlogs.peers.clear(),
+            None => {}
         }
         let obstacle = exclusion(host.view).or((!process.is_over).then_some("it catches up"));
         let reason = obstacle.unwrap_or_default().to_owned();
         let one_way_peers = host.view.one_way_peers();
-        Readiness { ready: obstacle.is_none(), reason, backlogs, one_way_peers, ..Readiness::default() }
+        (Readiness { ready: obstacle.is_none(), reason, one_way_peers, ..Readiness::default() }, backlogs)
     }
 
     fn observe(&mut self, world: &World) {

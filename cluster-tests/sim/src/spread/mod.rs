@@ -29,7 +29,7 @@ use cygnet_ha::vip::Role;
 use cygnet_ha::vip::core::{Input, InterfaceState, Listed, Order, Readiness, VipCore, VirtualRouter};
 use cygnet_ha::vip::holder::{self, Link, Presence};
 use cygnet_ha::vip::peers::message::PeerMessage;
-use cygnet_ha::vip::ranking::Backlogs;
+use cygnet_ha::vip::ranking::fitness::{Backlogs, Fitness};
 use cygnet_netlink::guard::NoticeHash;
 use cygnet_netlink::netfilter::conntrack::Transport;
 use cygnet_netlink::sockets::flows::Flow;
@@ -338,15 +338,20 @@ impl World {
         }
     }
 
-    fn readiness(&self, node: u64) -> Input {
+    /// The record of a node's fitness, and its readiness.
+    fn readiness(&self, node: u64) -> [Input; 2] {
         let ready = !self.nodes[&node].is_drained;
         let backlogs = if self.flaw == Some(Flaw::NoHandicap) {
             Backlogs::default()
         } else {
-            backlogs(&self.view(node))
+            backlogs(&self.view(node), true)
         };
-        let log = self.log_state(node);
-        Input::Ready(Readiness { ready, reason: "drained".to_owned(), backlogs, log, ..Readiness::default() })
+        let is_cut_off = self.outage.is_some_and(|(outage, _)| outage == Outage::Back(node));
+        let lost = is_cut_off.then(|| crate::servers::without_servers("web".to_owned()));
+        let mut fitness = Fitness::new(&Vec::from_iter(backlogs.result().into_iter().chain(lost)));
+        fitness.backlogs = Backlogs { log: self.log_state(node), ..backlogs };
+        let readiness = Readiness { ready, reason: "drained".to_owned(), ..Readiness::default() };
+        [Input::Fitness(fitness), Input::Ready(readiness)]
     }
 
     /// A view that knows whose log has stopped. This world has no log and no reports of its own.
@@ -397,13 +402,15 @@ impl World {
         let presences = vec![Presence { exact: here, marked: here, shorter: None }];
         let others = self.ids().into_iter().filter(|id| *id != node);
         let location = Location { mac: Some(Mac([2, 0, 0, 0, 0, node as u8])), ..Location::default() };
+        let [fitness, readiness] = self.readiness(node);
         let inputs = [
             Some(Input::Interface {
                 router,
                 interface: InterfaceState { adverts, location, ..InterfaceState::default() },
             }),
             Some(Input::Addresses { router, presences, found: Vec::new(), packets: 0 }),
-            Some(self.readiness(node)),
+            Some(fitness),
+            Some(readiness),
             is_upgrade.then_some(Input::PredecessorEnded),
             Some(Input::NoticeHash(self.notice_hash(node).to_vec())),
             Some(Input::Cluster(others.map(|id| PeerNode { id, name: format!("lb{id}") }).collect())),

@@ -60,7 +60,7 @@ impl World {
             DrainOrReady if self.holds(node) => self.input(node, [upgrade_data]),
             DrainOrReady => {
                 self.node(node).is_drained ^= true;
-                self.input(node, [self.readiness(node)]);
+                self.input(node, self.readiness(node));
             }
             Switchover => self.input(node, [upgrade_data]),
             Upgrade => {
@@ -103,7 +103,7 @@ impl World {
             StopLog => {
                 self.node(node).has_stopped_log = true;
                 for node in self.ids() {
-                    self.input(node, [self.readiness(node)]);
+                    self.input(node, self.readiness(node));
                 }
             }
             Toggle => {

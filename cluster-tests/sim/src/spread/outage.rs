@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use cygnet_ha::spread::LogState;
 use cygnet_ha::vip::core::Input;
-use cygnet_ha::vip::ranking::fitness::Fitness;
 
 use super::{Event, World};
 
@@ -61,10 +60,7 @@ impl World {
             self.at(self.now + LEASE, Event::LeaseEnds { node });
         }
         if let Outage::Back(node) = outage {
-            self.input(
-                node,
-                [Input::Fitness(Fitness::new(&[crate::servers::without_servers("web".to_owned())]))],
-            );
+            self.input(node, self.readiness(node));
         }
         self.follow_apply(outage);
         self.within(ms, ms, Event::Recover);
@@ -72,7 +68,7 @@ impl World {
 
     fn follow_apply(&mut self, outage: Outage) {
         for node in self.ids().into_iter().filter(|_| matches!(outage, Outage::MissedApply(_))) {
-            self.input(node, [self.readiness(node)]);
+            self.input(node, self.readiness(node));
         }
     }
 
@@ -147,7 +143,7 @@ impl World {
             self.at(self.now, event);
         }
         if let Outage::Back(node) = outage {
-            self.input(node, [Input::Fitness(Fitness::default())]);
+            self.input(node, self.readiness(node));
         }
         self.follow_apply(outage);
         outage.frozen().into_iter().for_each(|node| self.input(node, []));

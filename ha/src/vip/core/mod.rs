@@ -36,7 +36,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use cygnet_base::coverage;
-use cygnet_base::events::Severity;
+use cygnet_base::events::{DETAIL, Severity};
 use cygnet_base::time::Time;
 use cygnet_base::vip::{PeerNode, VipSettings};
 use cygnet_netlink::guard::NoticeHash;
@@ -228,7 +228,7 @@ impl VipCore {
         }
         self.for_each_router(|router, node| router.apply_rank(now, node));
         self.limit_preemption();
-        if self.ranker.may_give_way(&self.node) {
+        if self.node.fitness.may_give_way() {
             self.planner().move_to_preferred(now);
         }
     }
@@ -250,7 +250,7 @@ impl VipCore {
     }
 
     fn send_status(&mut self, now: Time) {
-        self.status.send(now, &self.routers, self.ranker.fitness(), &mut self.spreads, &mut self.node);
+        self.status.send(now, &self.routers, &mut self.spreads, &mut self.node);
     }
 
     /// Sends the most urgent probe of all routers.
@@ -350,7 +350,10 @@ impl VipCore {
     }
 
     fn set_fitness(&mut self, fitness: Fitness) {
-        self.ranker.set_fitness(fitness);
+        if self.node.fitness != fitness {
+            self.node.fitness = fitness;
+            self.node.mark_changed();
+        }
         self.limit_preemption();
     }
 
@@ -361,7 +364,7 @@ impl VipCore {
         for router in self.routers.iter_mut() {
             let preemption = if self.node.is_stopping {
                 Preemption::Never
-            } else if has_predecessor || self.ranker.wait(router, &self.node).is_some() {
+            } else if has_predecessor || ranker::wait(router, &self.node).is_some() {
                 Preemption::Deferred
             } else {
                 Preemption::Allowed
@@ -483,6 +486,14 @@ impl VipCore {
     fn on_peer_status(&mut self, now: Time, from: u64, status: PeerStatus) {
         self.for_each_router(|router, node| router.on_peer_status(now, from, &status, node));
         self.spreads.receive(now, from, &status.spread);
+        // A command may be waiting for this.
+        if status
+            .vips
+            .iter()
+            .any(|it| it.has_pending_check != self.node.peers.has_pending_check(from, &it.name))
+        {
+            self.node.mark_changed();
+        }
         if self.node.peers.receive(now, from, status) {
             // The peer's new process moves nothing here until it has our status.
             self.status.make_due(now);
@@ -500,7 +511,7 @@ impl VipCore {
         self.spreads.on_death(id);
         let what = format!("{} has died", self.node.peers.name(id));
         let why = "its guard reports that its process has ended, and that its addresses are gone";
-        self.node.emit_event(Severity::Warning, "vip".to_owned(), "", what, why);
+        self.node.emit_event(Severity::Warning, "vip".to_owned(), DETAIL, what, why);
         for orphan in orphans {
             if let Some(router) = self.routers.named_mut(&orphan.vip) {
                 router.on_holder_gone(
@@ -645,7 +656,7 @@ impl VipCore {
     ) -> VipView {
         VipView {
             spread: self.spread_view(now, router.name()),
-            ranking: self.ranker.view(router, &self.node),
+            ranking: Ranker::view(router, &self.node),
             ..router.view(now, wire, sent, self.moved(now, router, rules), &self.node)
         }
     }

@@ -82,6 +82,10 @@ impl Planner<'_> {
         // Fails with the reason if this node does not hold the address.
         router.holder_mut().set_new_holder(None)?;
         let to = new_holder?;
+        if request.needs_checks && self.node.peers.has_pending_check(to, name) {
+            let to = self.node.peers.name(to);
+            return Err(format!("{to} has not passed all its checks yet; `cygnet why` names the check"));
+        }
         let spread = self.spreads.machine(name);
         if spread.is_some_and(|machine| machine.is_too_early_for(now, to)) {
             return Err("the nodes have only just begun to share it; try again in a moment".to_owned());
@@ -198,7 +202,7 @@ impl Planner<'_> {
             due.entry(to).or_default().push(router.name().to_owned());
         }
         for (to, vips) in due {
-            self.begin(now, &MoveRequest { vips, to: Some(to), dry_run: false }, None);
+            self.begin(now, &MoveRequest::own(vips, to), None);
         }
     }
 

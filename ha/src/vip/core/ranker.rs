@@ -8,11 +8,10 @@ use cygnet_base::time::Time;
 use cygnet_base::vip::Mode;
 
 use crate::vip::peers::message::{PeerStatus, RouterStatus};
-use crate::vip::ranking::fitness::{AddressFitness, Check, CheckResult, CheckState, Fitness, Subject};
+use crate::vip::ranking::fitness::{AddressFitness, Check, CheckResult, CheckState, Subject};
 use crate::vip::ranking::{
     Cause, Comparison, Faults, MOVE_EVENT, RankedPeer, Ranking, RankingView, Standing, rank,
 };
-use crate::vip::role::Role;
 use crate::vip::router::{Rank, Routers, VirtualRouter, worst_blocker};
 use crate::vip::shared::{MoveRequest, Node};
 use crate::vip::takeover::{Blocker, Shortfall};
@@ -20,7 +19,6 @@ use crate::vip::takeover::{Blocker, Shortfall};
 /// The inputs of the ranking that no other part of the core needs.
 #[derive(Default)]
 pub(super) struct Ranker {
-    fitness: Fitness,
     /// The interfaces of all cluster links are down.
     is_cut_off: bool,
 }
@@ -32,38 +30,28 @@ struct Unit<'u> {
     blocker: Option<(&'u str, Blocker)>,
 }
 
+/// The check for which this node waits before it takes an address from a working node; `None` if it may take it.
+pub(super) fn wait(router: &VirtualRouter, node: &Node) -> Option<CheckResult> {
+    let failed = |check| {
+        let subject = Subject::Address(router.name().to_owned());
+        Some(CheckResult { subject, check, state: CheckState::Fails })
+    };
+    if router.links_down().next().is_some() {
+        return failed(Check::Link);
+    }
+    if router.holder().has_failed_rehearsal() {
+        return failed(Check::Takeover);
+    }
+    // A holder that ranks lower has lost more, so this node's failures are the lesser evil.
+    let ranking = &router.rank().ranking;
+    let no_worse = ranking.peers.iter().filter(|(_, peer)| ranking.compare(peer) != Comparison::Worse);
+    let holder = no_worse
+        .filter_map(|(id, _)| node.peers.status(*id))
+        .find(|status| status.router(router.name()).is_some_and(|it| it.active));
+    node.fitness.of(router.name()).wait(holder.map(|status| &status.lost[..]))
+}
+
 impl Ranker {
-    pub(super) fn fitness(&self) -> &Fitness {
-        &self.fitness
-    }
-
-    pub(super) fn set_fitness(&mut self, fitness: Fitness) {
-        self.fitness = fitness;
-    }
-
-    /// The check for which this node waits before it takes an address from a working node; `None` if it may take it.
-    pub(super) fn wait(&self, router: &VirtualRouter, node: &Node) -> Option<CheckResult> {
-        if node.readiness.backlogs.is_last_resort {
-            return Some(CheckResult::pending(Subject::Node, Check::Configuration));
-        }
-        if router.holder().has_failed_rehearsal() {
-            let subject = Subject::Address(router.name().to_owned());
-            return Some(CheckResult { subject, check: Check::Takeover, state: CheckState::Fails });
-        }
-        // Between nodes that do not rank alike, the priorities already say which one is better.
-        let ranking = &router.rank().ranking;
-        let equals = ranking.peers.iter().filter(|(_, peer)| ranking.compare(peer) == Comparison::Equal);
-        let holder = equals
-            .filter_map(|(id, _)| node.peers.status(*id))
-            .find(|status| status.router(router.name()).is_some_and(|it| it.active));
-        self.fitness.of(router.name()).wait(holder.map(|status| &status.lost[..]))
-    }
-
-    /// Whether a priority alone may move an address away from this node.
-    pub(super) fn may_give_way(&self, node: &Node) -> bool {
-        self.fitness.may_give_way() && !node.readiness.backlogs.is_last_resort
-    }
-
     pub(super) fn set_cut_off(&mut self, is_cut_off: bool) {
         self.is_cut_off = is_cut_off;
     }
@@ -78,12 +66,12 @@ impl Ranker {
             let leader = members[0];
             let holds = members.iter().any(|member| member.vip().is_active());
             let blocker = worst_blocker(members.iter().copied());
-            let unit = Unit { fitness: self.fitness.of(leader.name()), blocker, members };
+            let unit = Unit { fitness: node.fitness.of(leader.name()), blocker, members };
             let ranking = unit.rank(node, node.peers.ready(now).filter(|_| !self.is_cut_off));
             let mut damper = leader.rank().damper;
             damper.is_confirmed = ranking.better().next().is_some_and(|(id, _)| {
                 let mut passed =
-                    self.fitness.passed_by.iter().filter(|(entry, _)| unit.fitness.has_lost(entry));
+                    node.fitness.passed_by.iter().filter(|(entry, _)| unit.fitness.has_lost(entry));
                 passed.any(|(_, peers)| peers.contains(&node.peers.name(*id)))
             });
             damper.update(now, &ranking, holds, contact);
@@ -100,12 +88,10 @@ impl Ranker {
         for (positions, rank) in results {
             positions.into_iter().for_each(|position| routers[position].set_rank(&rank));
         }
-        due.into_iter()
-            .map(|(to, vips)| MoveRequest { vips, to: Some(node.peers.name(to)), dry_run: false })
-            .collect()
+        due.into_iter().map(|(to, vips)| MoveRequest::own(vips, node.peers.name(to))).collect()
     }
 
-    pub(super) fn view(&self, router: &VirtualRouter, node: &Node) -> RankingView {
+    pub(super) fn view(router: &VirtualRouter, node: &Node) -> RankingView {
         let Rank { ranking, damper, why } = router.rank();
         let own = ranking.own.faults;
         let peers = ranking.peers.iter().map(|(id, peer)| RankedPeer {
@@ -114,18 +100,19 @@ impl Ranker {
             why: own.beyond(&peer.faults).or(peer.faults.beyond(&own)).map(str::to_owned),
             no_path: node.why_no_path(router.name(), *id),
             has_tunnel: node.tunnel_peers.contains(id),
+            has_pending_check: node.peers.has_pending_check(*id, router.name()),
         });
         let peers: Vec<RankedPeer> = peers.collect();
         let is_outranked = match damper.cause() {
             None => false,
             // The silent peer may be dead, and some services are better than none.
-            Some(Cause::Isolation) if peers.is_empty() => self.fitness.of(router.name()).is_unserved,
+            Some(Cause::Isolation) if peers.is_empty() => node.fitness.of(router.name()).is_unserved,
             Some(_) => peers.iter().any(|peer| peer.comparison != Comparison::Worse),
         };
         let objection = node.why_unready().or(is_outranked.then_some(why)).map(str::to_owned);
-        let wait = self
-            .wait(router, node)
-            .filter(|_| router.vip().role() == Role::Standby && !router.vip().only_watches());
+        let is_candidate =
+            node.why_unready().is_none() && !router.vip().is_active() && !router.vip().only_watches();
+        let wait = wait(router, node).filter(|_| is_candidate);
         RankingView { peers, objection, wait }
     }
 }
@@ -135,7 +122,7 @@ impl Unit<'_> {
         let leader = self.members[0];
         let faults = Faults {
             lost: self.fitness.lost().len(),
-            backlog: node.readiness.backlogs.own,
+            backlog: node.fitness.backlogs.own,
             shortfall: self.blocker.as_ref().map_or(Shortfall::Nothing, |(_, blocker)| blocker.shortfall()),
         };
         // A peer that has just started does not know yet that it has lost the same services.
@@ -157,7 +144,7 @@ impl Unit<'_> {
             return None;
         }
         let router = status.router(leader.name())?;
-        let backlog = node.readiness.backlogs.peers.get(&id).copied().unwrap_or_default();
+        let backlog = node.fitness.backlogs.peers.get(&id).copied().unwrap_or_default();
         let shortfall = Shortfall::from_number(router.shortfall);
         let faults = Faults { lost: router.lost as usize, backlog, shortfall };
         Some(Standing { faults, priority: u8::try_from(router.priority).unwrap_or(u8::MAX) })
@@ -177,12 +164,12 @@ impl Unit<'_> {
         };
         if own.lost > best.faults.lost {
             let shared = &node.peers.status(*id)?.lost;
-            let only_here: Vec<&String> =
-                self.fitness.lost().filter(|name| shared.binary_search(name).is_err()).collect();
+            let (only_here, checks): (Vec<&String>, Vec<&Check>) = self.fitness.lost_beyond(shared).unzip();
             return Some(format!(
-                "this node cannot serve {}, but {} can",
+                "this node cannot serve {}, but {} can: {} fails",
                 FirstNames(&only_here),
-                node.peers.name(*id)
+                node.peers.name(*id),
+                checks.first().map_or(Check::Unknown, |check| **check).label()
             ));
         }
         match &self.blocker {

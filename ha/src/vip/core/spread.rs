@@ -281,14 +281,18 @@ fn local_state(now: Time, router: &VirtualRouter, serves: bool, node: &Node) -> 
     let vip = router.vip();
     // A node that is down still has its route while it drains, so it too must yield to a holder in a split.
     let follows = vip.role() == Role::Standby || vip.role() == Role::Down && !vip.only_watches();
+    // Like an address, a share is taken from working nodes only after the checks. The holder has to serve in any case.
+    let pending = node.fitness.of(router.name()).pending.as_ref().filter(|_| !serves && !vip.holds());
     Local {
         holds: vip.holds(),
         advertised: router.last_advert().filter(|_| follows),
         is_drained: vip.only_watches() || node.why_unready().is_some(),
-        unready: why_no_share(now, router, serves, node).map(str::to_owned),
+        unready: why_no_share(now, router, serves, node)
+            .map(str::to_owned)
+            .or(pending.map(ToString::to_string)),
         lost_services: u32::try_from(router.rank().ranking.own.faults.lost).unwrap_or(u32::MAX),
         is_limited: router.rank().damper.cause() == Some(Cause::Isolation),
-        log: node.readiness.log,
+        log: node.fitness.backlogs.log,
         link_fault: link_fault(router),
         location: vip.interface.location.clone(),
         ..Local::default()
@@ -314,13 +318,12 @@ fn why_no_share<'r>(now: Time, router: &'r VirtualRouter, serves: bool, node: &'
 /// Why the other nodes' packets cannot reach a router.
 fn link_fault(router: &VirtualRouter) -> Option<String> {
     let settings = router.settings();
-    let interface = &router.vip().interface;
     let has_address =
-        |name: &str| settings.all_addresses().any(|address| settings.interface_of(address) == name);
-    let others = interface.other_links.iter().map(|(name, link)| (name.as_str(), *link));
-    let mut links = std::iter::once((settings.interface.as_str(), interface.adverts.link)).chain(others);
-    match links.find(|(name, link)| has_address(name) && !matches!(link, Link::Up | Link::Unknown)) {
-        Some((name, _)) => Some(format!("{name} is down")),
-        None => router.why_unreached().map(str::to_owned).or_else(|| interface.missing_hop.clone()),
+        |name: &&str| settings.all_addresses().any(|address| settings.interface_of(address) == *name);
+    match router.links_down().find(has_address) {
+        Some(name) => Some(format!("{name} is down")),
+        None => {
+            router.why_unreached().map(str::to_owned).or_else(|| router.vip().interface.missing_hop.clone())
+        }
     }
 }

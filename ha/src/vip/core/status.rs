@@ -8,7 +8,7 @@ use crate::spread::REPORT_INTERVAL;
 use crate::vip::peers::message::{Keeps, MACS_MAX, PeerMessage, PeerStatus};
 use crate::vip::peers::{STATUS_INTERVAL, STATUS_RETRY};
 use crate::vip::ranking::LOST_MAX;
-use crate::vip::ranking::fitness::Fitness;
+use crate::vip::ranking::fitness::Check;
 use crate::vip::role::Role;
 use crate::vip::router::{Routers, VirtualRouter, worst_blocker};
 use crate::vip::shared::Node;
@@ -55,14 +55,7 @@ impl StatusSender {
     }
 
     /// Sends the status if it has changed, or is due.
-    pub(super) fn send(
-        &mut self,
-        now: Time,
-        routers: &Routers,
-        fitness: &Fitness,
-        spreads: &mut Spreads,
-        node: &mut Node,
-    ) {
+    pub(super) fn send(&mut self, now: Time, routers: &Routers, spreads: &mut Spreads, node: &mut Node) {
         if !self.may_have_peers || (!node.is_changed() && self.due > now) {
             return;
         }
@@ -71,7 +64,7 @@ impl StatusSender {
             ready: node.why_unready().is_none(),
             reason: node.why_unready().unwrap_or(&node.readiness.reason).to_owned(),
             vips: routers.staying().map(|router| router.status(node)).collect(),
-            lost: fitness.all.lost().take(LOST_MAX).cloned().collect(),
+            lost: node.fitness.all.lost().take(LOST_MAX).cloned().collect(),
             keeps: Some(Keeps { why_not: node.why_not_kept.clone(), udp_flows: compat::KEEPS_UDP_FLOWS }),
             moves: routers.iter().flat_map(|router| router.connections().move_ids()).collect(),
             is_upgrading: node.upgrade.is_under_way(),
@@ -95,7 +88,7 @@ impl StatusSender {
 /// The worst shortfall of all routers. A peer leaves no connections on a node that lacks addresses.
 fn node_shortfall(routers: &Routers, node: &Node) -> Shortfall {
     let is_down = |router: &VirtualRouter| !router.vip().only_watches() && router.vip().role() == Role::Down;
-    if node.readiness.backlogs.is_last_resort || routers.staying().any(is_down) {
+    if !node.fitness.passes(Check::Configuration) || routers.staying().any(is_down) {
         return Shortfall::Addresses;
     }
     worst_blocker(routers.staying()).map_or(Shortfall::Nothing, |(_, blocker)| blocker.shortfall())

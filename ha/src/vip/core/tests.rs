@@ -13,6 +13,7 @@ use cygnet_netlink::wire::Mac;
 use super::*;
 use crate::vip::holder::{self, Link};
 use crate::vip::peers::message::{PeerMessage, PeerStatus, RouterStatus, Take};
+use crate::vip::ranking::fitness::{Check, CheckResult, Subject};
 use crate::vip::role::Role;
 use crate::vip::router::resigns;
 
@@ -155,7 +156,7 @@ fn a_request_to_move_joins_the_move_that_the_node_has_begun_itself() {
     bench.core.planner().begin(bench.now, &MoveRequest::default(), None);
     assert!(bench.core.node.planned_moves.has_move("www"));
     let mut reply = |to: Option<&str>, dry_run| {
-        let what = MoveRequest { vips: Vec::new(), to: to.map(str::to_owned), dry_run };
+        let what = MoveRequest { to: to.map(str::to_owned), dry_run, ..MoveRequest::default() };
         bench.input(Input::Move { ticket: 1, request: what });
         bench.run(Duration::from_secs(if dry_run { 0 } else { 10 }));
         let reply = bench.orders.drain(..).rev().find_map(|order| match order {
@@ -382,17 +383,16 @@ fn an_address_that_could_not_be_added_is_not_lost_when_it_is_tried_again() {
 #[test]
 fn node_without_rules_yet_refuses_a_planned_move_but_replaces_a_dead_node() {
     let mut bench = Bench::new();
-    let rules = Readiness { ready: true, not_yet: "no rules yet".to_owned(), ..Readiness::default() };
-    bench.input(Input::Ready(rules));
+    bench.input(Input::Fitness(Fitness::new(&[CheckResult::pending(Subject::Node, Check::Rules)])));
     bench.input(offer());
     let refuses = |order: &Order| match order {
         Order::SendMessage { to: Some(2), message } => {
-            message.refused.as_ref().is_some_and(|it| it.why == "no rules yet")
+            message.refused.as_ref().is_some_and(|it| it.why.contains("no rules"))
         }
         _ => false,
     };
     assert!(bench.orders.iter().any(refuses), "{:?}", bench.orders);
-    bench.input(Input::Ready(Readiness { ready: true, ..Readiness::default() }));
+    bench.input(Input::Fitness(Fitness::default()));
     bench.input(offer());
     assert_eq!(bench.role(), Role::Standby, "a refused term is void");
     let mut willing = Bench::new();
@@ -400,4 +400,12 @@ fn node_without_rules_yet_refuses_a_planned_move_but_replaces_a_dead_node() {
     assert_eq!(willing.role(), Role::Active);
     bench.run(Duration::from_secs(5));
     assert_eq!(bench.role(), Role::Active, "nobody else is there");
+}
+
+#[test]
+fn a_node_without_its_link_names_that_check() {
+    let mut bench = Bench::new();
+    assert_eq!(bench.view().ranking.wait, None);
+    bench.update_ground(Link::Down);
+    assert_eq!(bench.view().ranking.wait.map(|wait| wait.check), Some(Check::Link));
 }

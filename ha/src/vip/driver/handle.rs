@@ -16,10 +16,8 @@ use super::channels::{DriverSettings, End, Request, ThreadChannels};
 use super::context::Cluster;
 use super::peer_link::MESSAGE_QUEUE_MAX;
 use super::{kernel, run};
-use crate::spread::LogState;
 use crate::vip::assignment::{Assignment, Delivery};
 use crate::vip::core::{MoveReply, MoveRequest, NotMoved, Readiness, RemainingConnections, SavedMove};
-use crate::vip::ranking::Backlogs;
 use crate::vip::ranking::fitness::Fitness;
 use crate::vip::view::VipView;
 
@@ -128,25 +126,6 @@ impl VipHandle {
     /// Sets whether this node can serve. Until it can it stays out of the elections, and `reason` is shown.
     pub fn set_ready(&self, ready: bool, reason: &str) {
         self.senders.ready.send_modify(|known| (known.ready, known.reason) = (ready, reason.to_owned()));
-    }
-
-    /// Sets why no peer may move an address to this node yet; empty: peers may. The address of a dead node is
-    /// still taken.
-    pub fn set_not_yet(&self, why: &str) {
-        self.senders.ready.send_if_modified(|known| {
-            let changed = known.not_yet != why;
-            why.clone_into(&mut known.not_yet);
-            changed
-        });
-    }
-
-    /// Sets the state of this node's log, and the backlogs of all nodes. Call it before [`VipHandle::set_ready`].
-    pub fn set_log_state(&self, log: LogState, backlogs: Backlogs) {
-        self.senders.ready.send_if_modified(|known| {
-            let changed = (known.log, &known.backlogs) != (log, &backlogs);
-            (known.log, known.backlogs) = (log, backlogs);
-            changed
-        });
     }
 
     /// See [`Readiness::one_way_peers`].

@@ -208,6 +208,10 @@ impl Driver {
                 Ok(()) => self.configure(),
                 Err(_) => return ControlFlow::Break(()),
             },
+            Ok(()) = self.channels.fitness.changed() => {
+                let fitness = self.channels.fitness.borrow_and_update().clone();
+                self.input(Input::Fitness(fitness));
+            }
             changed = self.channels.ready.changed(), if is_running => match changed {
                 Ok(()) => self.set_readiness(),
                 Err(_) => return ControlFlow::Break(()),
@@ -525,10 +529,6 @@ impl Driver {
                 self.report_interfaces();
             }
             now = self.context.now();
-        }
-        if self.channels.fitness.has_changed().unwrap_or(false) {
-            let fitness = self.channels.fitness.borrow_and_update().clone();
-            self.input(Input::Fitness(fitness));
         }
         if self.peer_link.clock.set(now, utc()).is_some() {
             self.input(Input::ClockSet);

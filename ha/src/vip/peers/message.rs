@@ -153,6 +153,9 @@ pub struct RouterStatus {
     /// The term in which the sender holds the address, or else the newest one that it knows ([`crate::vip::moves`]).
     #[prost(uint64, optional, tag = "16")]
     pub term: Option<u64>,
+    /// The sender's record of fitness has a check for this address whose result is still to come.
+    #[prost(bool, tag = "17")]
+    pub has_pending_check: bool,
 }
 
 impl PeerStatus {
@@ -315,6 +318,7 @@ mod tests {
             shortfall: 1,
             is_filtered: true,
             term: Some(4),
+            has_pending_check: true,
         };
         let take = Take { vip: "www".into(), source: "192.0.2.1".into(), term: Some(5), move_id: Some(7) };
         let status = PeerStatus {

@@ -305,6 +305,12 @@ impl Peers {
             && self.status(id).and_then(|status| status.router(vip)).is_some_and(|router| !router.stands_back)
     }
 
+    /// See [`RouterStatus::has_pending_check`].
+    #[must_use]
+    pub fn has_pending_check(&self, id: u64, vip: &str) -> bool {
+        self.status(id).and_then(|status| status.router(vip)).is_some_and(|router| router.has_pending_check)
+    }
+
     /// A peer that reports holding this virtual router's address, or would hold it without its sync group. Of
     /// several, one that packets reach.
     #[must_use]

@@ -3,6 +3,7 @@
 //! ```text
 //!   features --results--> Fitness --lost----> the ranking: a holder yields to a node that has lost less
 //!       |                    +-----wait-----> preemption, and `cygnet why`
+//!       |                    +-----pending--> `switchover`, `node drain`, `drill`, and a share of a spread address
 //!    compare <-- the same check on the other nodes
 //! ```
 //!
@@ -13,7 +14,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::LOST_MAX;
+use super::{Backlog, LOST_MAX};
+use crate::spread::LogState;
 
 /// The subject of a check.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -81,6 +83,10 @@ pub enum Check {
     Uploads,
     /// All nodes have the connections that the kernels forward, and their rules.
     Connections,
+    /// The kernel has the rules of each service that it is to forward.
+    Rules,
+    /// The interfaces of an address are up.
+    Link,
     /// The node runs the newest configuration, and writes its log.
     Configuration,
     /// The node can set the address up: its routes, its hook and its share.
@@ -113,6 +119,8 @@ impl Check {
             Self::Ports => "the check of the source ports",
             Self::Uploads => "the check of the room for uploads",
             Self::Connections => "the check of the forwarded connections",
+            Self::Rules => "the check of the rules in the kernel",
+            Self::Link => "the check of the network link",
             Self::Configuration => "the check of the configuration",
             Self::Takeover => "the rehearsal of the takeover",
             Self::Unknown => "a check",
@@ -154,6 +162,8 @@ pub enum CheckState {
     FailedHereFirst,
     /// It fails on the other nodes too.
     FailsEverywhere,
+    /// It has not run since the start or `node ready`, and cannot before a server of its service is back.
+    Untestable,
     /// It has no result since the start or `node ready`, or no other node has repeated its failure.
     #[default]
     #[serde(other)]
@@ -170,18 +180,6 @@ pub fn compare(before: CheckState, elsewhere: Elsewhere) -> CheckState {
         }
         (Elsewhere::Fails, _) => CheckState::FailsEverywhere,
         (Elsewhere::Unknown, unchanged) => unchanged,
-    }
-}
-
-impl CheckState {
-    /// Whether its subject counts as lost in the ranking.
-    fn is_loss(self) -> bool {
-        matches!(self, Self::Fails | Self::FailsHere)
-    }
-
-    /// Whether the node takes no address from a working node, whatever that one has lost.
-    fn forbids_preemption(self) -> bool {
-        matches!(self, Self::Pending | Self::FailsHere | Self::FailedHereFirst)
     }
 }
 
@@ -202,6 +200,21 @@ impl CheckResult {
     pub fn pending(subject: Subject, check: Check) -> Self {
         Self { subject, check, state: CheckState::Pending }
     }
+
+    /// Whether its subject counts as lost in the ranking.
+    fn is_loss(&self) -> bool {
+        matches!(self.state, CheckState::Fails | CheckState::FailsHere)
+    }
+
+    /// Whether the node takes no address from a working node, whatever that one has lost.
+    fn forbids_preemption(&self) -> bool {
+        match self.state {
+            CheckState::FailsEverywhere => false,
+            // Only services are in the list that would show the same failure on the holder.
+            CheckState::Fails => self.subject == Subject::Node,
+            _ => true,
+        }
+    }
 }
 
 /// `the path test for vip www has not passed yet`.
@@ -210,6 +223,7 @@ impl fmt::Display for CheckResult {
         let subject = self.subject.entry().map(|entry| format!(" for {entry}")).unwrap_or_default();
         let state = match self.state {
             CheckState::Pending => "has not passed yet",
+            CheckState::Untestable => "cannot run without a server",
             CheckState::Fails => "fails",
             CheckState::FailsHere => "fails, and passes on another node",
             CheckState::FailedHereFirst => "failed on this node first, and has not passed since",
@@ -226,6 +240,8 @@ pub struct AddressFitness {
     lost: BTreeMap<String, Check>,
     /// The first result that forbids preemption.
     wait: Option<CheckResult>,
+    /// The first check whose result is still to come. No command and no share brings clients here until then.
+    pub pending: Option<CheckResult>,
     /// The node has lost all services of the address.
     pub is_unserved: bool,
 }
@@ -235,11 +251,14 @@ impl AddressFitness {
     pub fn of<'r>(results: impl IntoIterator<Item = &'r CheckResult>) -> Self {
         let mut fitness = Self::default();
         for result in results {
-            if let Some(entry) = result.state.is_loss().then(|| result.subject.entry()).flatten() {
+            if let Some(entry) = result.is_loss().then(|| result.subject.entry()).flatten() {
                 fitness.lost.entry(entry).or_insert(result.check);
             }
-            if fitness.wait.is_none() && result.state.forbids_preemption() {
+            if fitness.wait.is_none() && result.forbids_preemption() {
                 fitness.wait = Some(result.clone());
+            }
+            if fitness.pending.is_none() && result.state == CheckState::Pending {
+                fitness.pending = Some(result.clone());
             }
         }
         fitness
@@ -256,6 +275,11 @@ impl AddressFitness {
         self.lost.contains_key(entry)
     }
 
+    /// The lost services that the sorted list of another node lacks, each with its failed check.
+    pub fn lost_beyond<'f>(&'f self, other: &'f [String]) -> impl Iterator<Item = (&'f String, &'f Check)> {
+        self.lost.iter().filter(|(entry, _)| other.binary_search(entry).is_err())
+    }
+
     /// The check for which this node waits before it takes the address from a working node; `None` if it may take it.
     /// `lost_by_holder` is the sorted list in the status of a holder that has lost no more than this node.
     #[must_use]
@@ -263,10 +287,34 @@ impl AddressFitness {
         self.wait.clone().or_else(|| {
             // A full list lacks an unknown number of services.
             let shared = lost_by_holder.filter(|shared| shared.len() < LOST_MAX)?;
-            let (entry, check) = self.lost.iter().find(|(entry, _)| shared.binary_search(entry).is_err())?;
-            let state = compare(CheckState::Fails, Elsewhere::Passes);
-            Some(CheckResult { subject: Subject::listed_as(entry), check: *check, state })
+            let (entry, check) = self.lost_beyond(shared).next()?;
+            Some(CheckResult {
+                subject: Subject::listed_as(entry),
+                check: *check,
+                state: CheckState::FailsHere,
+            })
         })
+    }
+}
+
+/// The check of the configuration: how far each node is behind the log, by the nodes' reports.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Backlogs {
+    /// That of this node.
+    pub own: Backlog,
+    /// Those of the peers that have one.
+    pub peers: BTreeMap<u64, Backlog>,
+    /// `None` if this node passes the check.
+    pub state: Option<CheckState>,
+    /// For the nodes of a spread address, which compare it in their heartbeats while they have no cluster link.
+    pub log: LogState,
+}
+
+impl Backlogs {
+    /// The entry for the record.
+    #[must_use]
+    pub fn result(&self) -> Option<CheckResult> {
+        Some(CheckResult { subject: Subject::Node, check: Check::Configuration, state: self.state? })
     }
 }
 
@@ -279,17 +327,20 @@ pub struct Fitness {
     pub by_vip: BTreeMap<String, AddressFitness>,
     /// For the entries of failed programs, the names of the peers that have passed that check since it failed here.
     pub passed_by: BTreeMap<String, BTreeSet<String>>,
-    /// A move in either direction would break forwarded connections, so this node does not give way to a priority either.
-    lacks_connections: bool,
+    /// By which the ranking compares the nodes that have lost equally many services.
+    pub backlogs: Backlogs,
+    /// The checks of the node as a whole that have not passed.
+    of_node: BTreeSet<Check>,
 }
 
 impl Fitness {
     /// A record whose results count for all addresses.
     #[must_use]
     pub fn new(results: &[CheckResult]) -> Self {
+        let of_node = results.iter().filter(|result| result.subject == Subject::Node);
         Self {
             all: AddressFitness::of(results),
-            lacks_connections: results.iter().any(|result| result.check == Check::Connections),
+            of_node: of_node.map(|result| result.check).collect(),
             ..Self::default()
         }
     }
@@ -306,16 +357,23 @@ impl Fitness {
         self.by_vip.get(vip).unwrap_or(&self.all)
     }
 
-    /// Whether a holder may hand its addresses to a node whose only advantage is its priority.
+    /// Whether the node as a whole passes a check.
+    #[must_use]
+    pub fn passes(&self, check: Check) -> bool {
+        !self.of_node.contains(&check)
+    }
+
+    /// Whether a holder may hand its addresses to a node whose only advantage is its priority. The move would break the
+    /// connections that are not copied yet, or might go to an outdated node.
     #[must_use]
     pub fn may_give_way(&self) -> bool {
-        !self.lacks_connections
+        self.passes(Check::Connections) && self.passes(Check::Configuration)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::CheckState::{FailedHereFirst, Fails, FailsEverywhere, FailsHere, Pending};
+    use super::CheckState::{FailedHereFirst, Fails, FailsEverywhere, FailsHere, Pending, Untestable};
     use super::*;
 
     fn of_web(state: CheckState) -> AddressFitness {
@@ -348,6 +406,7 @@ mod tests {
         let shared = ["web".to_owned()];
         for (state, lost, waits_beside_same, waits_beside_other) in [
             (Pending, 0, true, true),
+            (Untestable, 0, true, true),
             (Fails, 1, false, true),
             (FailsHere, 1, true, true),
             (FailedHereFirst, 0, true, true),
@@ -355,6 +414,7 @@ mod tests {
         ] {
             let fitness = of_web(state);
             assert_eq!(fitness.lost().len(), lost, "{state:?}");
+            assert_eq!(fitness.pending.is_some(), state == Pending, "{state:?}");
             assert_eq!(fitness.wait(Some(&shared)).is_some(), waits_beside_same, "{state:?}");
             assert_eq!(fitness.wait(Some(&["mail".to_owned()])).is_some(), waits_beside_other, "{state:?}");
         }

@@ -9,7 +9,6 @@ pub mod fitness;
 mod tests;
 
 use std::cmp::{Ordering, Reverse};
-use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -122,17 +121,6 @@ pub struct Backlog {
     pub is_stopped: bool,
 }
 
-/// The backlogs of all nodes. They come from the nodes' reports.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Backlogs {
-    /// That of this node.
-    pub own: Backlog,
-    /// Those of the peers that have one.
-    pub peers: BTreeMap<u64, Backlog>,
-    /// This node is behind, or cannot know yet. It then never preempts.
-    pub is_last_resort: bool,
-}
-
 /// The ranking for an address, for the commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -141,7 +129,7 @@ pub struct RankingView {
     pub peers: Vec<RankedPeer>,
     /// Why this node should not hold the address; `None` if it may.
     pub objection: Option<String>,
-    /// The check for which this standby waits before it takes the address from a working node.
+    /// The check for which this node waits before it takes the address from a working node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait: Option<CheckResult>,
 }
@@ -160,6 +148,9 @@ pub struct RankedPeer {
     /// Whether the tunnel for moves is open, and reaches that node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_tunnel: bool,
+    /// Whether the result of one of its checks is still to come.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_pending_check: bool,
 }
 
 impl RankingView {

@@ -12,6 +12,7 @@ use super::VirtualRouter;
 use crate::compat;
 use crate::vip::moves::send_offer;
 use crate::vip::peers::message::{Refused, RouterStatus, Take};
+use crate::vip::ranking::fitness::Check;
 use crate::vip::shared::{MoveStage, Node, Offer};
 
 impl VirtualRouter {
@@ -43,8 +44,8 @@ impl VirtualRouter {
         if node.is_stopping {
             return Err("it is being stopped".to_owned());
         }
-        if !node.readiness.not_yet.is_empty() {
-            return Err(node.readiness.not_yet.clone());
+        if !node.fitness.passes(Check::Rules) {
+            return Err("its kernel has no rules for a new service yet".to_owned());
         }
         if take.move_id.is_some_and(|id| !self.connections.is_prepared_for(id, from, &self.vip, node)) {
             return Err("it is no longer prepared".to_owned());

@@ -751,6 +751,15 @@ impl VirtualRouter {
         self.claims.last_advert()
     }
 
+    /// The interfaces of the router that are known to be down.
+    pub(crate) fn links_down(&self) -> impl Iterator<Item = &str> {
+        let interface = &self.vip.interface;
+        let others = interface.other_links.iter().map(|(name, link)| (name.as_str(), *link));
+        let links =
+            std::iter::once((self.settings().interface.as_str(), interface.adverts.link)).chain(others);
+        links.filter(|(_, link)| !matches!(link, Link::Up | Link::Unknown)).map(|(name, _)| name)
+    }
+
     /// Why the router has left the election because no packets reach it.
     pub(crate) fn why_unreached(&self) -> Option<&str> {
         self.reception.why()
@@ -778,6 +787,7 @@ impl VirtualRouter {
             shortfall: faults.shortfall as u32,
             is_filtered: node.readiness.filtered.contains(vip.name()),
             term: Some(vip.terms.reported()),
+            has_pending_check: node.fitness.of(vip.name()).pending.is_some(),
         }
     }
 

@@ -13,13 +13,12 @@ use cygnet_netlink::wire::{Mac, Message};
 
 use super::planned_moves::MoveRequest;
 use super::saved_move::SavedMove;
+use crate::spread::Location;
 use crate::spread::report::Report;
-use crate::spread::{Location, LogState};
 use crate::vip::assignment::Assignment;
 use crate::vip::holder::{AdvertInterface, Link, Presence, Stray};
 use crate::vip::peers::message::PeerMessage;
 use crate::vip::peers::move_message::Hop;
-use crate::vip::ranking::Backlogs;
 use crate::vip::ranking::fitness::Fitness;
 use crate::vip::takeover::Blocker;
 use crate::vip::watch::WatchEvent;
@@ -32,18 +31,14 @@ pub type RouterId = u64;
 pub struct Readiness {
     pub ready: bool,
     pub reason: String,
-    /// Why no address may be moved to this node yet, although it can serve; empty if one may.
-    pub not_yet: String,
     /// See [`crate::vip::driver::VipHandle::delay_reclaim`].
     pub delays_reclaim: bool,
     /// See [`crate::vip::driver::VipHandle::set_filtered`].
     pub filtered: BTreeSet<String>,
     /// The addresses that hooks assign, by name.
     pub assignments: BTreeMap<String, Assignment>,
-    pub backlogs: Backlogs,
     /// The peers whose link works in one direction only. Their status may arrive, but no planned move with them succeeds.
     pub one_way_peers: BTreeSet<u64>,
-    pub log: LogState,
 }
 
 /// The state of a virtual router's interface.

@@ -16,6 +16,7 @@ use super::upgrade::Upgrade;
 use crate::spread::TUNNEL_PORT;
 use crate::vip::peers::Peers;
 use crate::vip::peers::message::PeerMessage;
+use crate::vip::ranking::fitness::Fitness;
 
 /// Each timeout of a move grows by this time on a node with this many virtual addresses. The kernel adds and removes
 /// them one by one, and all may move at once. Each takes below a millisecond on an idle machine.
@@ -39,6 +40,7 @@ pub(crate) struct Node {
     pub(crate) knows_peers_since: Option<Time>,
     pub(crate) planned_moves: PlannedMoves,
     pub(crate) readiness: Readiness,
+    pub(crate) fitness: Fitness,
     pub(crate) upgrade: Upgrade,
     pub(crate) is_stopping: bool,
     pub(crate) last_stall: Stall,
@@ -69,6 +71,7 @@ impl Node {
             knows_peers_since: None,
             planned_moves: PlannedMoves::default(),
             readiness: Readiness { reason: "starting".to_owned(), ..Readiness::default() },
+            fitness: Fitness::default(),
             upgrade: Upgrade::new(held_by_predecessor),
             is_stopping: false,
             last_stall: Stall::default(),

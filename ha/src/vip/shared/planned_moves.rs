@@ -33,6 +33,16 @@ pub struct MoveRequest {
     pub to: Option<String>,
     /// Only report what would happen.
     pub dry_run: bool,
+    /// Refuse a node that has a pending check. A move that rescues clients cannot wait for that.
+    pub needs_checks: bool,
+}
+
+impl MoveRequest {
+    /// A move that this node has decided on itself.
+    #[must_use]
+    pub fn own(vips: Vec<String>, to: String) -> Self {
+        Self { vips, to: Some(to), ..Self::default() }
+    }
 }
 
 /// The result of a planned move.

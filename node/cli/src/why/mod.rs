@@ -8,9 +8,9 @@ use clap::Args;
 use cygnet_base::vip::shown;
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::ErrorCode;
-use cygnet_daemon::reporting::why::Why;
 use cygnet_daemon::reporting::why::moves::{ReportedEvent, Story};
 use cygnet_daemon::reporting::why::primaries::{Period, ServiceHistory};
+use cygnet_daemon::reporting::why::{Wait, Why};
 use cygnet_daemon::types::failures::ClientReport;
 use cygnet_ha::spread::SpreadView;
 use cygnet_ha::vip::ranking::{Comparison, RankedPeer, RankingView};
@@ -74,9 +74,11 @@ fn print_named(response: &Why, session: &mut Session<'_>) -> io::Result<()> {
         if at > 0 {
             writeln!(session.screen.out)?;
         }
-        let ranking = response.rankings.get(&story.vip).map(|it| describe_ranking(&response.node, it));
+        let waits: Vec<&Wait> = response.waits.iter().filter(|wait| wait.vip == story.vip).collect();
+        let ranking =
+            response.rankings.get(&story.vip).map(|it| describe_ranking(&response.node, it, &waits));
         let mut now = ranking.unwrap_or_default();
-        for wait in response.waits.iter().filter(|wait| wait.vip == story.vip) {
+        for wait in waits {
             now.push(format!("now: {} takes it from no working node: {}", wait.node, wait.result));
         }
         print_result(story, &now, &mut session.screen)?;
@@ -134,8 +136,14 @@ fn print_shares(spread: &SpreadView, screen: &mut Screen<'_>) -> io::Result<()> 
     idle.try_for_each(|node| screen.line(&format!("  {} gets no new clients: {}", node.node, node.reason)))
 }
 
-fn describe_ranking(here: &str, ranking: &RankingView) -> Vec<String> {
-    let peers = ranking.peers.iter().map(|RankedPeer { node, comparison, why, .. }| {
+fn describe_ranking(here: &str, ranking: &RankingView, waits: &[&Wait]) -> Vec<String> {
+    // A node that is drained or waits for a check may rank the same, but is not known to serve as well.
+    let is_in_doubt = |peer: &RankedPeer| {
+        ranking.objection.is_some() || waits.iter().any(|wait| wait.node == here || wait.node == peer.node)
+    };
+    let peers =
+        ranking.peers.iter().filter(|peer| peer.comparison != Comparison::Equal || !is_in_doubt(peer));
+    let peers = peers.map(|RankedPeer { node, comparison, why, .. }| {
         let why = why.as_deref().unwrap_or_default();
         match comparison {
             Comparison::Equal => format!("now: {here} and {node} would serve equally well"),

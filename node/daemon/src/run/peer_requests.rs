@@ -11,7 +11,7 @@ use crate::features::health::{self, connect_test};
 use crate::features::{connections, verdict};
 use crate::operations::backup::Backups;
 use crate::operations::configuration;
-use crate::operations::switchover::{self, SwitchoverApi as _};
+use crate::operations::switchover;
 use crate::reporting::stats::Statistics;
 use crate::shared::peer::comparison::TestKind;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
@@ -66,7 +66,8 @@ impl PeerRequests {
             }
             PeerRequest::SendProbes(request) => Ok(PeerResponse::ProbesSent(servers.probes.send(&request))),
             PeerRequest::SwitchOver(request) => {
-                switchover.switch_over(request).await.map(PeerResponse::SwitchedOver)
+                // A drill must get its addresses back.
+                switchover.carry_out(request, false).await.map(PeerResponse::SwitchedOver)
             }
             PeerRequest::RelayedSwitchOver(relayed) => {
                 Ok(PeerResponse::RelayedSwitchOver(switchover::relay::serve(&**switchover, relayed).await))

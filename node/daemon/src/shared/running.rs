@@ -11,6 +11,7 @@ use cygnet_base::vip::VipSettings;
 use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig, Service};
 use cygnet_config::size::Size;
 use cygnet_config::{PROBLEMS_MAX, Problem, vip_settings};
+use cygnet_ha::vip::ranking::fitness::Backlogs;
 use cygnet_traffic::plan::{Fault, ListenAt, Plan, SourceAddress};
 
 pub(crate) use listen_problem::ListenProblem;
@@ -59,6 +60,8 @@ pub(crate) struct Running {
     pub(crate) ready: bool,
     /// The reason for `ready`, in one line.
     pub(crate) ready_reason: String,
+    /// The result of the check of the configuration.
+    pub(crate) backlogs: Backlogs,
     /// Whether the operator has drained the node.
     pub(crate) drained: bool,
     /// Whether the drain is `cygnet node coexist`.

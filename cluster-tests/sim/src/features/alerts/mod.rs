@@ -47,7 +47,7 @@ use crate::world::World;
 const CONFIG: &str = "
     vip = [{ name = 'www', address = '192.0.2.100', id = 51, peers = ['192.0.2.1', '192.0.2.2'] }]
     hook = [
-        { name = 'chat', events = ['verbose'], url = 'http://192.0.2.10/', timeout = '3s' },
+        { name = 'chat', events = ['warning'], url = 'http://192.0.2.10/', timeout = '3s' },
         { name = 'notify', events = ['active', 'standby', 'down'], command = ['/notify'], local = true },
         { name = 'cloud', events = ['active'], about = ['vip www'], command = ['/move'], latest_only = true },
     ]";
@@ -347,6 +347,7 @@ impl Alerts {
             name: &name(if self.is(CLEAR_OWN_LOSS) { 0 } else { host.id.node }),
             view: &view,
             conditions,
+            covered_losses: &[],
             config: &self.config,
             vips: host.vips,
             is_caught_up,

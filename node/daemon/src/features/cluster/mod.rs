@@ -5,7 +5,6 @@ pub mod fitness;
 pub(crate) mod former;
 pub(crate) mod identity;
 pub(crate) mod membership;
-mod restarts;
 pub(crate) mod routes;
 pub(crate) mod status;
 
@@ -15,6 +14,5 @@ use crate::shared::tasks::Tasks;
 
 pub(crate) fn start_tasks(tasks: &mut Tasks, caught_up: watch::Sender<bool>) {
     tasks.spawn(former::run(tasks.node()));
-    tasks.spawn(restarts::run(tasks.node()));
     tasks.spawn(catch_up::wait(tasks.node(), caught_up));
 }

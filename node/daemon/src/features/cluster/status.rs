@@ -6,9 +6,10 @@ use cygnet_base::events::ConditionKind as Kind;
 use cygnet_ha::consensus::{OneWay, TicketStatus};
 
 use crate::base::age::age;
+use crate::shared::view::ABSENCES_MIN;
 use crate::types::facts::{Facts, MemberFacts, Presence};
 use crate::types::findings::{Findings, Reason, degraded, node, note};
-use crate::types::report::Unfit;
+use crate::types::report::{Phase, Unfit};
 
 /// Smaller differences between clocks do not matter to readers of events from both nodes, ms.
 const CLOCK_SKEW_MAX_MS: u64 = 5_000;
@@ -136,6 +137,14 @@ fn check_clock_skew(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
 }
 
 fn check_member(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
+    if member.is_unsteady {
+        let name = &member.name;
+        let what = format!("{name} keeps disappearing: at least {ABSENCES_MIN} times in quick succession");
+        let remedy = format!(
+            "see `journalctl -u cygnet` on {name}; if it does not crash, check the link between the nodes"
+        );
+        found.add(Kind::NodeFault, &node(name), degraded(what, remedy));
+    }
     if member.is_present() {
         if let Some(Unfit::LogStopped { reason, is_stalled }) = &member.unfit {
             found.add(
@@ -190,6 +199,12 @@ fn check_member(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     if let Some(refusal) = &member.refusal {
         let (why, remedy) = refusal.split_once("; ").unwrap_or((refusal, "cygnet events"));
         return found.add(Kind::NodeLost, &node(&member.name), degraded(format!("{what}: {why}"), remedy));
+    }
+    if let Some(report) = member.report.as_ref().filter(|report| report.drained) {
+        let state = if report.phase == Phase::Stopping { "was stopped" } else { "is not connected" };
+        let what = format!("{} is drained, and {state} ({heard})", member.name);
+        let remedy = "when its maintenance is done, start it, and run `cygnet node ready` there";
+        return found.add(Kind::NodeLost, &node(&member.name), degraded(what, remedy));
     }
     let mut remedy =
         format!("check `systemctl status cygnet` on {} and the way to {}", member.name, member.address);

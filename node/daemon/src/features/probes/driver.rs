@@ -187,7 +187,7 @@ async fn undo_move(probes: &Probes) {
     let what = format!("the address returns to {from}, because no client has followed it");
     let why = status::unfollowed_remedy(&probes.node.config.name);
     probes.node.events.record_kind(Severity::Warning, &format!("{VIP}{vip}"), MOVE_EVENT, what, why);
-    vips.move_addresses(MoveRequest { vips: vec![vip], to: Some(from), dry_run: false }).await;
+    vips.move_addresses(MoveRequest::own(vec![vip], from)).await;
 }
 
 /// Sends the beacons that are due, and returns the next round.

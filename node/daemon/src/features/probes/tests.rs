@@ -341,6 +341,27 @@ fn a_standby_that_drops_one_of_the_served_clients_is_not_verified() {
 }
 
 #[test]
+fn a_standby_that_drops_one_client_waits_for_its_path_test_and_repeats_it_after_a_repair() {
+    for may_count_probes in [false, true] {
+        let mut pair = Pair::new([OPEN, ALLOW_LIST]);
+        pair.run(1, &[(Sign::Data, STRANGER)]);
+        pair.serve();
+        pair.targets[1].may_count_probes = may_count_probes;
+        let is_awaited = |pair: &Pair| !pair.cores[1].awaited(&pair.view(0)).is_empty();
+        // The next regular test is as far away as it can be.
+        let tests = pair.borrowed[1].len();
+        while pair.borrowed[1].len() == tests {
+            pair.run(1, &[]);
+        }
+        assert!(is_awaited(&pair));
+        pair.firewalls[1] = OPEN;
+        pair.cores[1].on_host_changed();
+        pair.run(1, &[]);
+        assert!(!is_awaited(&pair), "may count probes: {may_count_probes}");
+    }
+}
+
+#[test]
 fn a_banned_client_is_no_longer_borrowed_or_held_against_a_standby() {
     let mut pair =
         Pair::new([OPEN, |test| if test == Test::Client(CLIENT.into()) { INPUT } else { ProbeFate::Passed }]);

@@ -147,7 +147,7 @@ fn add_failed_by_agents(running: &Running, plan: &ServicePlan, facts: &mut Servi
                 what: "down, as its agent reports".to_owned(),
                 state: TroubleState::Other("down".to_owned()),
                 cause: "its agent reports down".to_owned(),
-                remedy: "check the server; it returns when its agent sends `up`".to_owned(),
+                remedy: "it returns when its agent sends `up`; see why that reports down".to_owned(),
                 here: true,
                 spare: false,
                 failed: false,
@@ -242,14 +242,14 @@ fn server_problem(
         (Health::Drained | Health::OtherRole | Health::SecondPrimary, _) => return None,
         (_, Cause::NoRoute) => {
             let problem = server.source_missing.as_ref()?;
-            let remedy = match server.is_unresolved {
-                true => "check the name in DNS, and `cygnet events`",
-                false => "check the addresses and routes of this node",
+            let (why, remedy) = match server.is_unresolved {
+                true => (problem.as_str(), "check the name in DNS, and `cygnet events`"),
+                false => cause_and_remedy(problem),
             };
             // The check may know more, such as the interface that is down.
             let found = check.and_then(|check| check.reason.as_ref()).filter(|found| *found != problem);
             let found = found.map(|found| format!(" (its check: {found})")).unwrap_or_default();
-            (true, format!("out of reach: {problem}{found}"), remedy.to_owned())
+            (true, format!("out of reach: {why}{found}"), remedy.to_owned())
         }
         (_, Cause::Blacklist) => {
             let failure = server.failure?;
@@ -281,7 +281,8 @@ fn server_problem(
         }
     };
     let failed = decision.health == Health::Full || (has_role && decision.health.is_trouble());
-    let cause = ejection.or_else(|| server.source_missing.clone()).or_else(|| check?.reason.clone());
+    let without_source = server.source_missing.as_deref().map(|text| cause_and_remedy(text).0.to_owned());
+    let cause = ejection.or(without_source).or_else(|| check?.reason.clone());
     let cause = cause.or_else(|| Some(servers.health.connect_failure(service, &server.name)?.why));
     let cause = cause.or_else(|| Some(server.failure?.to_string()));
     Some(Trouble {
@@ -297,6 +298,11 @@ fn server_problem(
         failed,
         whole_host: false,
     })
+}
+
+/// Splits the text about a missing source address, for display.
+fn cause_and_remedy(text: &str) -> (&str, &str) {
+    text.split_once("; ").unwrap_or((text, "check the addresses and routes of this node"))
 }
 
 /// The state of a server that has a problem, for [`Trouble::state`].

@@ -101,8 +101,11 @@ impl SiteTest {
         if self.has_error() {
             return Some(self.state);
         }
+        if self.awaits_server() {
+            return Some(CheckState::Untestable);
+        }
         let is_overdue = self.is_unproven && self.must_pass && (self.is_wanted || self.is_running);
-        (is_overdue || self.awaits_server()).then_some(CheckState::Pending)
+        is_overdue.then_some(CheckState::Pending)
     }
 
     fn has_error(&self) -> bool {

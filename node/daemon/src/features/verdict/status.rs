@@ -13,7 +13,7 @@ use crate::types::findings::{Findings, Reason, degraded, down, subject};
 use crate::types::verdict::{Alarm, AlarmPhase, Level};
 
 /// `alarms` are grouped by service, and that of the whole service comes first.
-pub(crate) fn reasons(node: &str, services: &[ServiceFacts], alarms: &[Alarm], found: &mut Findings) {
+pub(crate) fn reasons(services: &[ServiceFacts], alarms: &[Alarm], found: &mut Findings) {
     if alarms.is_empty() {
         return;
     }
@@ -25,31 +25,31 @@ pub(crate) fn reasons(node: &str, services: &[ServiceFacts], alarms: &[Alarm], f
             servers => (None, servers),
         };
         let has_other_servers = usable.get(&*alarms[0].service).is_some_and(|count| *count > servers.len());
-        let of_servers = of_servers(node, servers, has_other_servers);
+        let of_servers = of_servers(servers, has_other_servers);
         match whole {
             Some(whole) if whole.level >= Level::NoneServed => {
-                found.add(Kind::RequestsFail, &subject, of_service(node, whole));
+                found.add(Kind::RequestsFail, &subject, of_service(whole));
                 of_servers.into_iter().for_each(|it| found.add_grouped(Kind::ServerErrors, &subject, it));
             }
             // The line of a server says more, unless all fail alike.
             Some(whole) if whole.test.is_some() || servers.is_empty() || !has_other_servers => {
-                found.add(Kind::ServerErrors, &subject, of_service(node, whole));
+                found.add(Kind::ServerErrors, &subject, of_service(whole));
             }
             _ => of_servers.into_iter().for_each(|it| found.add(Kind::ServerErrors, &subject, it)),
         }
     }
 }
 
-fn of_service(node: &str, alarm: &Alarm) -> Reason {
+fn of_service(alarm: &Alarm) -> Reason {
     let reason = if alarm.level == Level::Down { down } else { degraded };
-    reason(sentence(node, alarm, ""), remedy(alarm).unwrap_or(&alarm.remedy))
+    reason(sentence(alarm, ""), remedy(alarm).unwrap_or(&alarm.remedy))
 }
 
 /// Has the numbers of the worst server.
-fn of_servers(node: &str, alarms: &[Alarm], has_other_servers: bool) -> Option<Reason> {
+fn of_servers(alarms: &[Alarm], has_other_servers: bool) -> Option<Reason> {
     let worst = alarms.iter().max_by_key(|alarm| (alarm.phase == AlarmPhase::Active, alarm.failing))?;
     let server = worst.server.as_deref()?;
-    let mut what = sentence(node, worst, &format!(" at server {server}"));
+    let mut what = sentence(worst, &format!(" at server {server}"));
     let others: Vec<&str> =
         alarms.iter().filter_map(|it| it.server.as_deref()).filter(|it| *it != server).collect();
     if !others.is_empty() {
@@ -65,8 +65,8 @@ fn of_servers(node: &str, alarms: &[Alarm], has_other_servers: bool) -> Option<R
     Some(degraded(what, remedy))
 }
 
-/// `service web: 9 of the last 10 clients fail: status 500 (through lb1)`.
-fn sentence(node: &str, alarm: &Alarm, place: &str) -> String {
+/// `service web: 9 of the last 10 clients fail: status 500`.
+fn sentence(alarm: &Alarm, place: &str) -> String {
     let Alarm { service, clients, failing, cause, quiet_ms, .. } = alarm;
     let is_past = alarm.phase != AlarmPhase::Active || *quiet_ms > milliseconds(MINUTE);
     let when = if is_past { format!(" {} ago", age(*quiet_ms)) } else { String::new() };
@@ -83,7 +83,7 @@ fn sentence(node: &str, alarm: &Alarm, place: &str) -> String {
         (None, Some(test)) => format!("the test fails: {test}"),
         (None, None) => format!("the test failed{when}"),
     };
-    format!("service {service}: {what} (through {node})")
+    format!("service {service}: {what}")
 }
 
 /// Replaces the usual remedy once there is nothing to repair, as far as is known.

@@ -287,10 +287,9 @@ fn an_alarm_is_a_sentence_with_numbers() {
         ),
     ] {
         let mut found = Findings::default();
-        status::reasons("lb1", &[], &[alarm], &mut found);
+        status::reasons(&[], &[alarm], &mut found);
         let condition = found.finish().0.remove(0);
-        let what =
-            condition.reason.what.trim_start_matches("service web: ").trim_end_matches(" (through lb1)");
+        let what = condition.reason.what.trim_start_matches("service web: ");
         assert_eq!(format!("{} {} {what}", condition.kind, condition.reason.verdict), expected);
     }
 }

@@ -65,6 +65,14 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
         let remedy = "see `cygnet status`; --force drains nevertheless, and those clients are turned away";
         return Err(ApiError::new(ErrorCode::Refused, lost.join("; "), remedy));
     }
+    let pending: Option<Vec<String>> = others
+        .filter(|other| other.current_report().is_some_and(|it| it.ready))
+        .map(|other| checks::pending_check(facts, other))
+        .collect();
+    if let Some(pending) = pending.filter(|all| !all.is_empty() && stays_in_cluster && !change.force) {
+        let remedy = "see `cygnet status`; --force drains nevertheless";
+        return Err(ApiError::new(ErrorCode::Refused, pending.join("; "), remedy));
+    }
     let shares =
         names(&|vip| drains && vip.spread.as_ref().is_some_and(|it| it.hash.is_some() && it.serves_here()));
     let has_connections = facts.services.iter().any(|service| service.connections > 0);
@@ -155,7 +163,7 @@ mod tests {
     use super::*;
     use crate::tests::fake::facts;
     use crate::types::report::Unable;
-    use cygnet_ha::vip::ranking::fitness::Check;
+    use cygnet_ha::vip::ranking::fitness::{Check, CheckResult, Subject};
 
     fn request(admin: Admin, force: bool) -> SetNode {
         SetNode { admin, watch: false, author: "alice".into(), comment: String::new(), force, dry_run: false }
@@ -192,6 +200,16 @@ mod tests {
         assert_eq!(consequences(&poor, &request(Admin::Drain, true)).unwrap().lost, [reported]);
         poor.vips[0].role = Role::Standby;
         assert!(consequences(&poor, &request(Admin::Drain, false)).is_ok(), "it holds nothing");
+    }
+
+    #[test]
+    fn a_drain_towards_a_node_with_a_pending_check_needs_force() {
+        let mut early = facts();
+        let pending = CheckResult::pending(Subject::Address("www".into()), Check::Path);
+        early.members[1].report.as_mut().unwrap().waits.insert("www".into(), pending);
+        let refusal = consequences(&early, &request(Admin::Drain, false)).unwrap_err().error;
+        assert_eq!(refusal, "lb2 may not take vip www yet: the path test for vip www has not passed yet");
+        assert!(consequences(&early, &request(Admin::Drain, true)).is_ok());
     }
 
     #[test]

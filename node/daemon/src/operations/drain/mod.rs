@@ -43,7 +43,7 @@ pub(crate) struct NodeDrain {
 /// # Errors
 /// An address would have no holder, or clients would suffer, and `force` is not set.
 pub async fn prepare(switchover: &impl SwitchoverApi, change: &SetNode) -> ApiResult<NodeSet> {
-    let facts = checks::narrow(switchover.facts_before_move(change.force).await, &[]);
+    let facts = checks::narrow(switchover.facts_before_move(change.force, None).await, &[]);
     let mut outcome = consequences::consequences(&facts, change)?;
     if let Some(request) = consequences::planned_move(&outcome, change) {
         let moved = switchover.switch_over(checks::with_target(&facts, request)).await?;

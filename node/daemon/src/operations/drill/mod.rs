@@ -186,7 +186,8 @@ async fn plan_drill(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> 
         author: order.author.clone(),
     };
     let refused = |error: String, remedy: &str| ApiError::new(ErrorCode::Refused, error, remedy);
-    let planned = drills.switchover.switch_over(dry_run_to(order.to.clone())).await?;
+    // A test that has just begun to fail is waited for below, which finds its cause.
+    let planned = drills.switchover.carry_out(dry_run_to(order.to.clone()), false).await?;
     if let Some(kept) = planned.refused.first() {
         let error = format!("{} cannot move, and nothing has: {}", kept.vip, kept.why);
         return Err(refused(error, "leave it out with --vip, or see `cygnet status`"));

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use cygnet_base::vip::VipSettings;
 use cygnet_ha::vip::driver::Cluster;
-use cygnet_ha::vip::ranking::Backlogs;
 
 use crate::features::cluster::catch_up::CATCHING_UP;
 use crate::features::cluster::{fitness, membership};
@@ -48,7 +47,7 @@ impl Elections {
         }
     }
 
-    /// Returns whether the readiness or its reason has changed.
+    /// Returns whether the readiness, its reason or the backlogs have changed.
     pub(super) fn update_readiness(
         &self,
         running: &mut Running,
@@ -72,11 +71,6 @@ impl Elections {
         };
         let has_changed = (ready, &reason) != (running.ready, &running.ready_reason);
         if let Some(vips) = &self.node.vips {
-            let has_rules = self.forward.has_rules(&running.cluster);
-            vips.set_not_yet(if has_rules { "" } else { "its kernel has no rules for a new service yet" });
-            // A node that is still catching up would go on yielding for a while after it has done so.
-            let backlogs = if caught_up { fitness::backlogs(&view) } else { Backlogs::default() };
-            vips.set_log_state(fitness::log_state(&view), backlogs);
             vips.set_one_way_peers(view.one_way_peers());
             if has_changed {
                 // A node that watches is in no election, and the clients of an address here are another program's.
@@ -84,7 +78,8 @@ impl Elections {
             }
         }
         (running.ready, running.ready_reason) = (ready, reason);
-        has_changed
+        let before = std::mem::replace(&mut running.backlogs, fitness::backlogs(&view, caught_up));
+        has_changed || before != running.backlogs
     }
 }
 

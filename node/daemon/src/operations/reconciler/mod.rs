@@ -14,7 +14,7 @@ mod versions;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_base::events::{Fault, Severity};
+use cygnet_base::events::Fault;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -201,7 +201,7 @@ impl Reconciler {
         let (stalls, hangs) = (self.watchdog.stalled(), self.watchdog.hung());
         if let (None, Some(worker)) = (self.running.hangs, hangs) {
             let why = "its share of the clients waits; a node that serves better takes over";
-            self.inputs.node.events.record(Severity::Warning, "node", format!("worker {worker} hangs"), why);
+            self.inputs.node.events.record_detail("node", format!("worker {worker} hangs"), why);
         }
         if (stalls, hangs) != (self.running.stalls, self.running.hangs) {
             (self.running.stalls, self.running.hangs) = (stalls, hangs);

@@ -169,12 +169,7 @@ impl Planner {
         let now = &running.listen_problems;
         for problem in added(&before, now) {
             let subject = format!("service {}", problem.service);
-            self.node.events.record(
-                Severity::Warning,
-                &subject,
-                problem.to_string(),
-                "tried again every second",
-            );
+            self.node.events.record_detail(&subject, problem.to_string(), "tried again every second");
         }
         for problem in before {
             let fails = now.iter().any(|other| other.address == problem.address);

@@ -1,8 +1,10 @@
 //! Decides whether a command may move an address, and to which node. Pure.
 
+use cygnet_base::vip::Mode;
 use cygnet_ha::connections::{Figures, NodeFigures};
 use cygnet_ha::vip::driver::Moved;
 use cygnet_ha::vip::ranking::Comparison;
+use cygnet_ha::vip::ranking::fitness::CheckState;
 use cygnet_ha::vip::{Role, Shortfall, VipView};
 
 use crate::base::api::types::{ApiError, ErrorCode};
@@ -146,8 +148,35 @@ fn hook_error<'m>(member: &'m MemberFacts, vip: &str) -> Option<&'m String> {
     state.error.as_ref().or(state.query_error.as_ref())
 }
 
-/// Why a node would serve worse than this one.
+/// Whether the result of a check that is still to come decides on a move to `to`, or to any node.
+pub(super) fn awaits_checks(facts: &Facts, to: Option<&str>) -> bool {
+    let others = facts.members.iter().filter(|member| !member.here && to.is_none_or(|to| to == member.name));
+    let is_ready = |member: &&MemberFacts| member.current_report().is_some_and(|report| report.ready);
+    let candidates =
+        others.filter(|it| !it.witness).filter(is_ready).filter(|it| why_serves_less(facts, it).is_none());
+    candidates.map(|member| pending_check(facts, member).is_some()).min() == Some(true)
+}
+
+/// The check that a node has yet to pass before it gets an address of this one.
+pub(crate) fn pending_check(facts: &Facts, member: &MemberFacts) -> Option<String> {
+    let report = member.current_report().filter(|report| report.ready)?;
+    facts.vips.iter().filter(|vip| vip.role == Role::Active && vip.mode == Mode::Hold).find_map(|vip| {
+        let wait = report.waits.get(&vip.name);
+        // The elections know first. The report follows, with the failures that the check has found.
+        let is_pending =
+            vip.ranking.peers.iter().any(|peer| peer.node == member.name && peer.has_pending_check)
+                || wait.is_some_and(|wait| wait.state == CheckState::Pending);
+        let check = wait.map_or_else(|| "a check has not passed yet".to_owned(), ToString::to_string);
+        is_pending.then(|| format!("{} may not take vip {} yet: {check}", member.name, vip.name))
+    })
+}
+
+/// Why a node would serve worse than this one, or might.
 fn why_worse(facts: &Facts, member: &MemberFacts) -> Option<String> {
+    why_serves_less(facts, member).or_else(|| pending_check(facts, member))
+}
+
+fn why_serves_less(facts: &Facts, member: &MemberFacts) -> Option<String> {
     if let Some(lost) = services_lost_by_move(facts, member) {
         return Some(lost);
     }
@@ -173,6 +202,8 @@ fn why_worse(facts: &Facts, member: &MemberFacts) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use cygnet_ha::vip::ranking::fitness::{Check, CheckResult, Subject};
+
     use super::*;
     use crate::tests::fake::facts;
     use crate::types::forward::ForwardFacts;
@@ -266,6 +297,28 @@ mod tests {
         assert_eq!(with_target(&three, request(None, false)).to.as_deref(), Some("lb3"));
         assert_eq!(with_target(&three, request(None, true)).to, None);
         assert_eq!(with_target(&facts(), request(None, false)).to, None, "any will do");
+    }
+
+    #[test]
+    fn a_command_waits_for_a_pending_check_unless_another_node_has_passed_or_the_result_cannot_help() {
+        let waiting = |mut facts: Facts, state| {
+            let result =
+                CheckResult { subject: Subject::Service("web".into()), check: Check::SiteTest, state };
+            facts.members[1].report.as_mut().unwrap().waits.insert("www".into(), result);
+            facts
+        };
+        let mut pending = waiting(facts(), CheckState::Pending);
+        assert!(awaits_checks(&pending, None) && !awaits_checks(&facts(), None));
+        let refusal = allow(&pending, &request(None, false)).unwrap_err().error;
+        assert_eq!(refusal, "lb2 may not take vip www yet: the site test for web has not passed yet");
+        assert!(allow(&pending, &request(None, true)).is_ok());
+        assert!(!awaits_checks(&waiting(without_certificate(), CheckState::Pending), None));
+        let dead_site = waiting(facts(), CheckState::Untestable);
+        assert!(!awaits_checks(&dead_site, None) && allow(&dead_site, &request(None, false)).is_ok());
+
+        pending.members.push(MemberFacts { id: 3, name: "lb3".into(), ..facts().members[1].clone() });
+        assert!(awaits_checks(&pending, Some("lb2")) && !awaits_checks(&pending, None));
+        assert_eq!(with_target(&pending, request(None, false)).to.as_deref(), Some("lb3"));
     }
 
     #[test]

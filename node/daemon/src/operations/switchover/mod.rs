@@ -8,12 +8,14 @@ pub(crate) mod relay;
 pub mod routes;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use cygnet_base::events::Severity;
-use cygnet_ha::vip::VipView;
 use cygnet_ha::vip::driver::MoveRequest;
 use cygnet_ha::vip::ranking::MOVE_EVENT;
 use cygnet_ha::vip::ranking::fitness::Check;
+use cygnet_ha::vip::{Role, VipView};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::on_a_witness;
@@ -30,11 +32,16 @@ use crate::types::obstacle::Obstacle;
 use crate::types::report::NodeReport;
 use crate::types::switchover::{SwitchOver, SwitchedOver};
 
+/// How long a move waits for the pending checks of its target. After a start or `node ready` they take about 3 s.
+const CHECKS_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
 /// The operations behind the routes that move addresses. The tests of the commands use a fake.
 pub trait SwitchoverApi: Send + Sync + 'static {
     /// The status data for deciding on a move, collected once the other nodes have tested the sites, and have this node's latest connections.
+    /// It also waits for the pending checks of the node `to`, or until any node has none.
     /// With `force`, no test could stop the move, so none delays it.
-    fn facts_before_move(&self, force: bool) -> impl Future<Output = Facts> + Send;
+    fn facts_before_move(&self, force: bool, to: Option<&str>) -> impl Future<Output = Facts> + Send;
 
     /// Moves addresses to another node, and waits until that is done or has failed, including their hooks. The
     /// caller has checked that the other node would not serve worse.
@@ -46,7 +53,8 @@ pub trait SwitchoverApi: Send + Sync + 'static {
 
 /// Moves addresses of this node, unless their new holder would serve worse.
 async fn check_and_move(api: &impl SwitchoverApi, request: SwitchOver) -> ApiResult<SwitchedOver> {
-    let facts = checks::narrow(api.facts_before_move(request.force).await, &request.vips);
+    let facts =
+        checks::narrow(api.facts_before_move(request.force, request.to.as_deref()).await, &request.vips);
     checks::allow(&facts, &request)?;
     let is_dry_run = request.dry_run;
     let mut done = api.switch_over(checks::with_target(&facts, request)).await?;
@@ -71,26 +79,46 @@ pub(crate) struct Switchover {
 }
 
 impl SwitchoverApi for Switchover {
-    async fn facts_before_move(&self, force: bool) -> Facts {
+    async fn facts_before_move(&self, force: bool, to: Option<&str>) -> Facts {
         // A standby has no clients that would make it test its sites.
         let failing = if !force && self.node.vip_views().iter().any(VipView::gets_clients) {
             tester::failing_elsewhere(&self.verdicts, &self.peers).await
         } else {
             Vec::new()
         };
-        self.forward.wait_for_connection_sync().await;
-        let mut facts = self.status.facts();
-        for (node, site) in failing {
-            let member = facts.members.iter_mut().find(|member| member.name == node);
-            if let Some(report) = member.and_then(|member| member.report.as_mut()) {
-                let why = Obstacle::new(Check::SiteTest, "the site's test does not pass there");
-                report.unable.get_or_insert_default().services.entry(site).or_insert(why);
+        let deadline = Instant::now() + CHECKS_TIMEOUT;
+        loop {
+            self.forward.wait_for_connection_sync().await;
+            let mut facts = self.status.facts();
+            for (node, site) in &failing {
+                let member = facts.members.iter_mut().find(|member| member.name == *node);
+                if let Some(report) = member.and_then(|member| member.report.as_mut()) {
+                    let why = Obstacle::new(Check::SiteTest, "the site's test does not pass there");
+                    report.unable.get_or_insert_default().services.entry(site.clone()).or_insert(why);
+                }
             }
+            if force || !checks::awaits_checks(&facts, to) || Instant::now() >= deadline {
+                return facts;
+            }
+            sleep(POLL_INTERVAL).await;
         }
-        facts
     }
 
     async fn switch_over(&self, request: SwitchOver) -> ApiResult<SwitchedOver> {
+        let needs_checks = !request.force;
+        self.carry_out(request, needs_checks).await
+    }
+
+    async fn relay(&self, request: &SwitchOver) -> Option<ApiResult<SwitchedOver>> {
+        let holder = request.from.as_deref().filter(|from| *from != self.node.config.name)?;
+        let _postponed = self.upgrade.postpone();
+        Some(relay::send(self, holder, request.clone()).await)
+    }
+}
+
+impl Switchover {
+    /// [`SwitchoverApi::switch_over`]. With `needs_checks`, the elections refuse a node that has a pending check.
+    pub(crate) async fn carry_out(&self, request: SwitchOver, needs_checks: bool) -> ApiResult<SwitchedOver> {
         let _postponed = self.upgrade.postpone();
         // Also before the tests: they end with the hand-over, and the process would exit without a response.
         self.upgrade.check_idle()?;
@@ -100,7 +128,13 @@ impl SwitchoverApi for Switchover {
         let node = self.node.config.name.clone();
         let NodeReport { connections, http3, .. } = self.status.report();
         let SwitchOver { to, vips: names, dry_run, force, author, .. } = request;
-        let request = MoveRequest { vips: names, to, dry_run };
+        let request = MoveRequest { vips: names, to, dry_run, needs_checks };
+        if needs_checks {
+            // A check can be pending for a moment at any time, as when a standby has learnt of its first client.
+            let mut views = vips.views();
+            let _ =
+                timeout(CHECKS_TIMEOUT, views.wait_for(|views| !is_target_pending(views, &request))).await;
+        }
         if !dry_run && !force {
             assignment::verify_targets(&self.node, vips, &self.peers, &request).await?;
         }
@@ -128,10 +162,15 @@ impl SwitchoverApi for Switchover {
         warnings.extend(without_hook.filter_map(|one| self.probes.blocked_source(&one.vip, &one.to)));
         Ok(SwitchedOver { node, connections, moved, refused, lost: Vec::new(), warnings })
     }
+}
 
-    async fn relay(&self, request: &SwitchOver) -> Option<ApiResult<SwitchedOver>> {
-        let holder = request.from.as_deref().filter(|from| *from != self.node.config.name)?;
-        let _postponed = self.upgrade.postpone();
-        Some(relay::send(self, holder, request.clone()).await)
-    }
+fn is_target_pending(views: &[VipView], request: &MoveRequest) -> bool {
+    let moves = |view: &&VipView| {
+        view.role == Role::Active && (request.vips.is_empty() || request.vips.contains(&view.name))
+    };
+    views.iter().filter(moves).any(|view| {
+        let target =
+            view.ranking.peers.iter().find(|peer| request.to.as_ref().is_none_or(|to| *to == peer.node));
+        target.is_some_and(|peer| peer.has_pending_check)
+    })
 }

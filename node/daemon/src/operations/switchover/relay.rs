@@ -7,7 +7,7 @@ use cygnet_base::clock::unix_ms;
 use cygnet_base::time::milliseconds;
 use cygnet_config::shortened;
 
-use super::{Switchover, SwitchoverApi, assignment, check_and_move};
+use super::{CHECKS_TIMEOUT, Switchover, SwitchoverApi, assignment, check_and_move};
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
@@ -17,8 +17,8 @@ use crate::types::switchover::{Relayed, SwitchOver, SwitchedOver};
 /// How long a request may take to reach the holder. After a longer stall of the link or the holder, the operator has seen a
 /// failure, and may have acted on it.
 const DELIVERY_MAX: Duration = Duration::from_secs(3);
-/// Timeout for the response: longer than the delivery and the slowest move together.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the response: longer than the delivery, the wait for checks and the slowest move together.
+const RESPONSE_TIMEOUT: Duration = CHECKS_TIMEOUT.saturating_add(Duration::from_secs(10));
 
 /// Sends the request to the holder, and returns its result.
 pub(super) async fn send(api: &Switchover, holder: &str, request: SwitchOver) -> ApiResult<SwitchedOver> {

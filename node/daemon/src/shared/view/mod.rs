@@ -34,6 +34,9 @@ pub const RESTART_TIME: Duration = Duration::from_secs(5);
 pub const UPGRADE_TIME: Duration = Duration::from_secs(10);
 /// A committed version reaches every connected node within this time.
 pub const CHANGE_TIME: Duration = Duration::from_secs(3);
+/// A node is unsteady from this number of absences on, until it has stayed for [`STEADY_AFTER`].
+pub const ABSENCES_MIN: u32 = 3;
+const STEADY_AFTER: Duration = Duration::from_secs(15);
 /// Maximum length of the reason why a log has stopped, characters. It is in each report.
 const REASON_CHARS_MAX: usize = 400;
 
@@ -76,8 +79,8 @@ pub struct Peer {
     /// Why a connected node is not fit.
     pub unfit: Option<Unfit>,
     lag: Lag,
-    /// How often it has fallen silent without announcing a stop, an upgrade or a drain.
-    pub absences: u64,
+    /// How often in a row it has fallen silent for a moment, without announcing a stop, an upgrade or a drain.
+    absences: u32,
 }
 
 impl ClusterView {
@@ -151,6 +154,12 @@ impl Peer {
     pub fn is_starting(&self, now: Time) -> bool {
         self.report()
             .is_some_and(|report| report.phase == Phase::Starting || now.since(self.since) < CONNECT_TIME)
+    }
+
+    /// Whether the node keeps disappearing, each time too briefly to count as lost.
+    #[must_use]
+    pub fn is_unsteady(&self) -> bool {
+        self.absences >= ABSENCES_MIN
     }
 
     /// Whether the node has fallen silent after it had announced its stop.
@@ -337,7 +346,10 @@ impl ViewTracker {
         let has_vanished = before == Presence::Connected
             && presence == Presence::Restarting
             && report.as_ref().is_some_and(|it| it.phase != Phase::Stopping && !it.drained);
-        let absences = known.map_or(0, |peer| peer.absences) + u64::from(has_vanished);
+        let has_stayed = before == Presence::Connected && now.since(since) >= STEADY_AFTER;
+        let earlier =
+            known.filter(|_| !has_stayed && presence != Presence::Lost).map_or(0, |peer| peer.absences);
+        let absences = earlier.saturating_add(u32::from(has_vanished));
         let since = if presence == before { since } else { now };
         Peer {
             id,

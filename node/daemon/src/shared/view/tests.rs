@@ -160,3 +160,23 @@ fn a_process_in_an_upgrade_loses_no_node_only_while_it_has_closed_its_links() {
         assert_eq!(observer.observe(&silent).peers[0].is_expected(), is_suspended);
     }
 }
+
+#[test]
+fn a_crash_loop_makes_a_node_unsteady_until_it_stays_but_planned_restarts_do_not() {
+    // The node is gone in each fourth of the first 16 s, after a report with this phase.
+    let unsteady_seconds = |phase: Phase| {
+        let mut tracker = ViewTracker::default();
+        let is_unsteady = |second: &u64| {
+            let is_gone = *second < 16 && second % 4 == 3;
+            let report =
+                NodeReport { phase: if is_gone { phase } else { Phase::Running }, ..NodeReport::default() };
+            let peers = vec![PeerObservation { has_link: !is_gone, ..connected(report) }];
+            let now = Time::ZERO + Duration::from_secs(*second);
+            tracker.update(now, Observation { peers, ..Observation::default() }).peers[0].is_unsteady()
+        };
+        Vec::from_iter((0..60).filter(is_unsteady))
+    };
+    assert_eq!(unsteady_seconds(Phase::Running), Vec::from_iter(11..31));
+    assert_eq!(unsteady_seconds(Phase::Stopping), [0; 0]);
+    assert_eq!(unsteady_seconds(Phase::Upgrading), [0; 0]);
+}

@@ -10,7 +10,8 @@ use std::time::Duration;
 use cygnet_base::time::Time;
 use cygnet_config::model::ClusterConfig;
 use cygnet_ha::spread::LogState;
-use cygnet_ha::vip::ranking::{Backlog, Backlogs};
+use cygnet_ha::vip::ranking::Backlog;
+use cygnet_ha::vip::ranking::fitness::{Backlogs, CheckState};
 
 use crate::shared::view::{CONNECT_TIME, ClusterView, Peer, Presence};
 use crate::types::findings::VIP;
@@ -40,7 +41,12 @@ pub fn exclusion(view: &ClusterView) -> Option<&'static str> {
 ///
 /// A node that cannot know whether it is outdated yields to none, and preempts none.
 #[must_use]
-pub fn backlogs(view: &ClusterView) -> Backlogs {
+pub fn backlogs(view: &ClusterView, has_caught_up: bool) -> Backlogs {
+    let log = LogState { version: view.version, has_quorum: view.leader.is_some() };
+    // With a backlog, the node would go on yielding for a while after it has caught up.
+    if !has_caught_up {
+        return Backlogs { state: Some(CheckState::Pending), log, ..Backlogs::default() };
+    }
     // A peer keeps its backlog through a restart or an upgrade.
     let peers = view.balancers().filter(|peer| peer.presence != Presence::Lost).filter_map(|peer| {
         let report = peer.last_report.as_ref()?;
@@ -61,7 +67,8 @@ pub fn backlogs(view: &ClusterView) -> Backlogs {
     Backlogs {
         own: own.map(|unfit| backlog(view.version, unfit)).unwrap_or_default(),
         peers: peers.collect(),
-        is_last_resort: own.is_some() || may_be_outdated(view),
+        state: own.map(|_| CheckState::Fails).or(may_be_outdated(view).then_some(CheckState::Pending)),
+        log,
     }
 }
 
@@ -73,11 +80,6 @@ fn may_be_outdated(view: &ClusterView) -> bool {
     // The survivor of a recovery leads alone.
     let knows_newest = is_connected || view.leader == Some(view.id);
     awaits_report || (!knows_newest && !view.one_way_peers().is_empty())
-}
-
-#[must_use]
-pub fn log_state(view: &ClusterView) -> LogState {
-    LogState { version: view.version, has_quorum: view.leader.is_some() }
 }
 
 /// The services that a node with a newer configuration cannot serve, and that this node does not even know. They count

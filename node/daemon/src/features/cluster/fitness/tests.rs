@@ -21,7 +21,7 @@ fn view((version, has_stopped_log): State, peers: Vec<PeerObservation>) -> Arc<C
 }
 
 fn yields(own: State, other: State) -> bool {
-    let backlogs = backlogs(&view(own, vec![peer(other)]));
+    let backlogs = backlogs(&view(own, vec![peer(other)]), true);
     backlogs.own > backlogs.peers.get(&2).copied().unwrap_or_default()
 }
 
@@ -37,27 +37,29 @@ fn a_node_yields_to_a_newer_configuration_and_then_to_a_log_that_works() {
 
 #[test]
 fn a_survivor_without_a_quorum_and_a_single_balancer_have_no_backlog() {
-    assert_eq!(
-        backlogs(&view((5, false), vec![PeerObservation { has_link: false, ..peer((5, false)) }])),
-        Backlogs::default()
-    );
-    assert_eq!(
-        backlogs(&view((5, true), vec![PeerObservation { is_witness: true, ..peer((6, false)) }])),
-        Backlogs::default()
-    );
+    for view in [
+        view((5, false), vec![PeerObservation { has_link: false, ..peer((5, false)) }]),
+        view((5, true), vec![PeerObservation { is_witness: true, ..peer((6, false)) }]),
+    ] {
+        let backlogs = backlogs(&view, true);
+        assert_eq!(backlogs, Backlogs { log: backlogs.log, ..Backlogs::default() });
+    }
 }
 
 #[test]
 fn a_new_process_does_not_preempt_before_it_knows_whether_it_is_outdated() {
-    let unknown = backlogs(&view((5, false), vec![PeerObservation { report: None, ..peer((6, false)) }]));
-    assert_eq!(unknown, Backlogs { is_last_resort: true, ..Backlogs::default() });
+    let unknown =
+        backlogs(&view((5, false), vec![PeerObservation { report: None, ..peer((6, false)) }]), true);
+    assert_eq!((unknown.state, unknown.own), (Some(CheckState::Pending), Backlog::default()));
+    let behind = backlogs(&view((4, false), vec![peer((5, false))]), false);
+    assert_eq!((behind.state, behind.own), (Some(CheckState::Pending), Backlog::default()));
 }
 
 #[test]
 fn a_node_whose_links_work_in_one_direction_does_not_preempt() {
     let is_last_resort = |leader: Option<u64>, peers: Vec<PeerObservation>| {
         let observation = Observation { id: 1, version: 5, leader, peers, ..Observation::default() };
-        backlogs(&ViewTracker::new([2].into()).update(Time::ZERO, observation)).is_last_resort
+        backlogs(&ViewTracker::new([2].into()).update(Time::ZERO, observation), true).state.is_some()
     };
     let dead = PeerObservation { id: 2, ..PeerObservation::default() };
     let sends_only = PeerObservation { has_contact: true, ..dead.clone() };

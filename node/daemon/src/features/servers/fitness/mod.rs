@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use cygnet_ha::vip::ranking::fitness::{Check, CheckResult, CheckState, Elsewhere, Subject};
 use cygnet_traffic::health::Health;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::Servers;
 use crate::base::costly::aside;
@@ -62,6 +62,7 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
     let mut closed = servers.probes.changes();
     let mut paths = servers.probes.awaited();
     let mut tests = servers.verdicts.results();
+    let mut rules = servers.forward.changes();
     let mut connections = servers.forward.lacks_connections.subscribe();
     // An upgrade passes all results on, but those of the site tests may be old.
     let is_complete = servers.node.is_upgrade() && !servers.verdicts.is_awaited();
@@ -80,11 +81,13 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
         tokio::select! {
             _ = tick.tick() => collector.resources.test(&servers),
             () = sleep(delay.max(START_INTERVAL)), if is_hurried => {}
-            Ok(()) = health.changed() => sleep(delay).await,
+            // A new configuration must not wait: the kernel may lack its rules.
+            Ok(()) = health.changed() => drop(timeout(delay, running.changed()).await),
             Ok(()) = running.changed() => {}
             Ok(()) = closed.changed() => {}
             Ok(()) = paths.changed() => {}
             Ok(()) = tests.changed() => {}
+            Ok(()) = rules.changed() => {}
             Ok(()) = connections.changed() => {}
             () = programs.receive() => {}
             () = collector.resources.receive(&servers.shortages) => {}
@@ -98,6 +101,7 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
         let began = Instant::now();
         let mut fitness = aside(|| scope.assign(&running.cluster, &collector.results(&running)));
         delay = (began.elapsed() * DELAY_FACTOR).clamp(BATCH_DELAY, connect_test::INTERVAL);
+        fitness.backlogs = running.backlogs.clone();
         fitness.passed_by = programs.update(&fitness.all, &peers);
         if let Some(vips) = &servers.node.vips {
             vips.set_fitness(fitness);
@@ -109,7 +113,7 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
 }
 
 impl Collector {
-    /// The checks that have not passed, the failures first.
+    /// The checks that have not passed, in the order in which `cygnet why` would name them.
     fn results(&mut self, running: &Running) -> Vec<CheckResult> {
         if running.drained {
             self.stage = Stage::Drained;
@@ -124,8 +128,9 @@ impl Collector {
         let awaited =
             if self.stage == Stage::Awaiting { self.servers.health.awaited() } else { BTreeSet::new() };
         let mut first_results = self.first_results(running, &awaited);
-        let mut pending = self.pending();
-        let mut results = self.failures(running, &view);
+        let mut pending = self.pending(running);
+        let mut results = Vec::from_iter(running.backlogs.result());
+        results.extend(self.failures(running, &view));
         results.extend(self.lost_elsewhere(&awaited, &view));
 
         if self.stage == Stage::Awaiting {
@@ -169,12 +174,15 @@ impl Collector {
     }
 
     /// The checks whose features know themselves that they have yet to pass.
-    fn pending(&self) -> Vec<CheckResult> {
+    fn pending(&self, running: &Running) -> Vec<CheckResult> {
         let paths = match &*self.servers.probes.awaited().borrow() {
             Some(vips) => vips.iter().cloned().map(Subject::Address).collect(),
             None => vec![Subject::Node],
         };
         let mut pending: Vec<_> = paths.into_iter().map(|it| CheckResult::pending(it, Check::Path)).collect();
+        if !self.servers.forward.has_rules(&running.cluster) {
+            pending.push(CheckResult::pending(Subject::Node, Check::Rules));
+        }
         if *self.servers.forward.lacks_connections.borrow() {
             pending.push(CheckResult::pending(Subject::Node, Check::Connections));
         }
@@ -245,7 +253,8 @@ fn site_tests(servers: &Servers, running: &Running) -> Vec<CheckResult> {
             && all.iter().all(|it| servers.health.decision(site, &it.name).health == Health::Drained)
     };
     let expected = tests.iter().filter(|(site, test)| {
-        test.state != CheckState::Pending || !(idle.contains_key(site.as_str()) || is_drained(site))
+        !matches!(test.state, CheckState::Pending | CheckState::Untestable)
+            || !(idle.contains_key(site.as_str()) || is_drained(site))
     });
     expected.map(|(site, test)| result(site, Check::SiteTest, test.state)).collect()
 }
