@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::health::Health;
-use cygnet_lab::pair::{CLIENT, SERVERS, SERVICE, VIP, WITNESS};
+use cygnet_lab::net::port;
+use cygnet_lab::pair::{BACK, BALANCERS, CLIENT, SERVERS, SERVICE, VIP, WITNESS};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::wait::{holds_for, until};
-use cygnet_lab::{enter, process};
+use cygnet_lab::{command, enter, process};
 
 /// The only server of the service `shop`; no witness runs in this node.
 const SHOP: &str = "10.1.0.3:8080";
@@ -21,8 +22,12 @@ fn file(name: &str) -> PathBuf {
 
 /// A hook that writes down each alert and each all-clear.
 fn pager() -> String {
+    pager_for("['alert']")
+}
+
+fn pager_for(events: &str) -> String {
     let script = format!("echo $CYGNET_EVENT_KIND $CYGNET_EVENT_SUBJECT >> {}", file("pager").display());
-    format!("[[hook]]\nname = \"pager\"\nevents = [\"alert\"]\ncommand = [\"/bin/sh\", \"-c\", {script:?}]\n")
+    format!("[[hook]]\nname = \"pager\"\nevents = {events}\ncommand = [\"/bin/sh\", \"-c\", {script:?}]\n")
 }
 
 fn pages() -> Vec<String> {
@@ -62,7 +67,7 @@ fn an_outage_gives_one_alert_and_one_all_clear_although_its_reporter_is_upgraded
             let status = all.node("lb1")?.get("/v1/status")?;
             Ok(status["members"][0]["report"]["conditions"].is_object().then_some(()))
         })?;
-        cygnet_lab::command::signal(cygnet_lab::command::Signal::Kill, &[u32::try_from(pid)?])?;
+        command::signal(command::Signal::Kill, &[u32::try_from(pid)?])?;
         expected.push("node-lost node lb1");
         paged(&expected)?;
 
@@ -111,5 +116,28 @@ fn faults_that_only_the_holder_sees_raise_alerts_and_reach_the_verdict_of_the_st
         std::fs::write(&works, "")?;
         let ended = begun.map(|line| line.replacen(' ', "-cleared ", 1));
         paged(&begun.into_iter().chain(ended.iter().map(String::as_str)).collect::<Vec<_>>())
+    })
+}
+
+#[test]
+fn a_dead_switch_that_carries_the_cluster_link_sends_one_alert_and_one_all_clear_from_each_node() -> Result<()>
+{
+    enter::lab(|| {
+        let more = pager_for("['server-down', 'server-up', 'alert']");
+        let more = format!("[service.check]\ntype = 'tcp'\n{more}");
+        let all = CygnetPair::start(&ClusterSettings { more, ..ClusterSettings::default() })?;
+        all.holder_is("lb1")?;
+        let set_switch = |state| {
+            BALANCERS
+                .iter()
+                .try_for_each(|node| command::run("ip", &["link", "set", &port(node, BACK), state]).map(drop))
+        };
+        set_switch("down")?;
+        let mut expected = vec!["no-server service web", "node-lost node lb1"];
+        paged(&expected)?;
+        holds_for(Duration::from_secs(5), "no further alert", || Ok(pages().len() == expected.len()))?;
+        set_switch("up")?;
+        expected.extend(["no-server-cleared service web", "node-lost-cleared node lb1"]);
+        paged(&expected)
     })
 }

@@ -130,7 +130,6 @@ fn a_server_that_returns_503_gets_no_connections_until_it_is_up_again() -> Resul
         checked.hears("lb1", "backend1", false)?;
         let shown = checked.said("lb1", &["server", "list"])?;
         ensure!(shown.contains("down, from lb2 too: HTTP 503 instead of 200-399, for "), "{shown}");
-        ensure!(shown.contains("3 of 3 failed"), "{shown}");
         checked.node("lb1")?.wait_event("server backend1 (10.1.0.11:8080) is down from here")?;
 
         checked.health[0].set_status(200)?;

@@ -27,11 +27,20 @@ pub const CLIENT_REFUSED: &str = "client-refused";
 /// The kind of the warning that a node was refused at a join or a connection. No condition reports that.
 pub const NODE_REFUSED: &str = "node-refused";
 
+/// The kind of a warning about a fault that is, or soon becomes, a condition. Its alert has an all-clear, and comes once.
+pub const DETAIL: &str = "detail";
+
+/// The kinds of the events about a server that fails, and that is back. Each node's health checks record them for each
+/// service. The cluster also announces them like a condition, once for the server's address: [`Event::announces_server`].
+pub const SERVER_DOWN: &str = "server-down";
+/// See [`SERVER_DOWN`].
+pub const SERVER_UP: &str = "server-up";
+
 /// The kind that a warning or an alert gets when it has been repeated too often. It stays on its node and runs no hooks.
 pub const REPEATED: &str = "repeated";
 
 /// The kinds that are damped. The other ones report a change of state, or are limited where they arise.
-const DAMPED_KINDS: [&str; 3] = ["", "other-answers", NODE_REFUSED];
+const DAMPED_KINDS: [&str; 4] = ["", DETAIL, "other-answers", NODE_REFUSED];
 
 /// The severity of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +80,12 @@ impl Event {
     #[must_use]
     pub fn is_shared(&self) -> bool {
         self.kind != CLIENT_REFUSED && self.kind != REPEATED
+    }
+
+    /// Whether this is the cluster's announcement of a dead server or of its return, and not the finding of one node.
+    #[must_use]
+    pub fn announces_server(&self) -> bool {
+        [SERVER_DOWN, SERVER_UP].contains(&self.kind.as_str()) && self.subject.starts_with("machine ")
     }
 }
 
@@ -138,6 +153,11 @@ impl EventLog {
         self.record_kind(severity, subject, "", what, why);
     }
 
+    /// Records a warning of the kind [`DETAIL`].
+    pub fn record_detail(&self, subject: &str, what: impl Into<String>, why: impl Into<String>) {
+        self.record_kind(Severity::Warning, subject, DETAIL, what, why);
+    }
+
     /// The first of many things that each deserve an event. One warning counts the others, which would only evict all
     /// earlier events: `what` follows "9000 more".
     pub fn first_of<T>(&self, all: impl IntoIterator<Item = T>, what: &str) -> Vec<T> {
@@ -146,7 +166,7 @@ impl EventLog {
         let mut all = all.into_iter();
         let first = all.by_ref().take(ALIKE_MAX).collect();
         if let more @ 1.. = all.count() {
-            self.record(Severity::Warning, "node", format!("{more} more {what}"), "see `cygnet status`");
+            self.record_detail("node", format!("{more} more {what}"), "see `cygnet status`");
         }
         first
     }

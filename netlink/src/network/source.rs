@@ -48,7 +48,9 @@ pub enum NoSource {
         reason: String,
     },
     /// The route leads through an interface that is down.
-    #[error("the route to {target} uses the interface {interface}, which is down")]
+    #[error(
+        "the route to {target} uses the interface {interface}, which is down; check that interface, its cable and its switch port"
+    )]
     InterfaceDown {
         /// The server.
         target: IpAddr,

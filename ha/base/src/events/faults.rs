@@ -136,7 +136,7 @@ impl EventLog {
         drop(open);
         if !is_known {
             // An alert needs an all-clear, so that is left to the condition.
-            self.record(Severity::Warning, subject, fault.what, fault.why);
+            self.record_detail(subject, fault.what, fault.why);
         }
     }
 

@@ -292,7 +292,7 @@ fn a_failing_server_is_shown_with_the_reason_and_the_other_nodes_results() {
             ..Trouble::default()
         }];
     }
-    let reported = "down from here, up from lb2: HTTP 503 instead of 200-399, for 12s, 3 of 3 failed";
+    let reported = "down from here, up from lb2: HTTP 503 instead of 200-399, for 12s";
     let list = unfolded(&run(&served, &["server", "list"]).out);
     assert!(list.contains(&format!("web s1: {reported}")), "{list}");
     assert!(list.contains("web s2: ready (up from here, down from lb2)"), "{list}");

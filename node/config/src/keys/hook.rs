@@ -28,13 +28,13 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// - `"active"`: a node has become the active node of a virtual address.
     /// - `"standby"`: a node has become a standby for a virtual address.
     /// - `"down"`: a node cannot hold a virtual address.
-    /// - `"server-down"`, `"server-up"`: the health checks have marked a server down or up.
+    /// - `"server-down"`, `"server-up"`: the health checks have marked a server down or up. Beside `"alert"` or `"warning"`,
+    ///   the hook gets one message for each incident (docs/reference/conditions.md).
     /// - `"second-holder"`: two routers claim the same virtual address.
     /// - `"flapping"`: a virtual address keeps moving between the nodes.
     /// - `"command"`: an operator has run a `cygnet` command that changes something.
     /// - `"alert"`: any event with the severity alert.
-    /// - `"warning"`: any alert, and any warning that has a kind, except `"down"` and `"server-down"`.
-    /// - `"verbose"`: any event with the severity warning or alert.
+    /// - `"warning"`: any event with the severity warning or alert.
     /// - The name of a condition, which is a lasting problem that `cygnet status` reports. The hook runs once when the problem begins,
     ///   and once when it ends. docs/reference/conditions.md explains each condition: `"no-server"`, `"service-down"`, `"deposed-primary"`,
     ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`,

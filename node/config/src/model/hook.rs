@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_base::events::{ConditionKind, Event, Severity};
+use cygnet_base::events::{ConditionKind, DETAIL, Event, SERVER_DOWN, SERVER_UP, Severity};
 
 use super::{SecretSource, TlsConnect, Vip};
 
@@ -16,6 +16,9 @@ pub const HOOK: &str = "hook";
 
 /// The kind of the event that has a hook deliver its certificate.
 pub const CERTIFICATE_EVENT: &str = "certificate";
+
+/// The kinds in which a node reports at once what the cluster announces as a condition if it lasts.
+const FINDINGS: [&str; 5] = [DETAIL, SERVER_DOWN, SERVER_UP, "down", "program-down"];
 
 /// A command that is run, or a URL that is called, for some events.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,10 +81,8 @@ pub enum Trigger {
     Flapping,
     /// An operator has changed something.
     Command,
-    /// Alerts, and the warnings that no condition repeats.
+    /// Warnings and alerts.
     Warning,
-    /// All warnings and alerts.
-    Verbose,
     /// Alerts alone.
     Alert,
     /// A condition of this kind begins or ends.
@@ -94,13 +95,12 @@ impl Trigger {
         ("active", Self::Active),
         ("standby", Self::Standby),
         ("down", Self::Down),
-        ("server-down", Self::ServerDown),
-        ("server-up", Self::ServerUp),
+        (SERVER_DOWN, Self::ServerDown),
+        (SERVER_UP, Self::ServerUp),
         ("second-holder", Self::SecondHolder),
         ("flapping", Self::Flapping),
         ("command", Self::Command),
         ("warning", Self::Warning),
-        ("verbose", Self::Verbose),
         ("alert", Self::Alert),
     ];
 
@@ -174,6 +174,13 @@ impl Hook {
         self.about.iter().map(String::as_str).find(|about| is_missing(about) && self.follows_holder(about))
     }
 
+    /// Whether the hook tells people about the whole cluster, so that it should get each incident once. Any other hook may
+    /// act on each finding of each node.
+    fn follows_incidents(&self) -> bool {
+        let has_severity = self.events.iter().any(|on| matches!(on, Trigger::Alert | Trigger::Warning));
+        has_severity && self.about.is_empty() && !self.local
+    }
+
     /// Whether an event triggers this hook. Events that hooks cause never do, because that would loop.
     #[must_use]
     pub fn wants(&self, event: &Event) -> bool {
@@ -184,11 +191,16 @@ impl Hook {
         let condition = ConditionKind::of_event(&event.kind);
         // The end of a condition goes to the hooks that got its beginning.
         let severity = condition.and_then(ConditionKind::severity).unwrap_or(event.severity);
-        // A condition says the same once, and has an all-clear.
-        let is_detail = ["", Trigger::ServerDown.name(), Trigger::Down.name()].contains(&event.kind.as_str());
+        let follows_incidents = self.follows_incidents();
+        let is_repeated = follows_incidents && FINDINGS.contains(&event.kind.as_str());
         let is_for = |occasion: &Trigger| match occasion {
-            Trigger::Warning if is_detail => severity == Severity::Alert,
-            Trigger::Warning | Trigger::Verbose => severity != Severity::Info,
+            _ if event.announces_server() => {
+                follows_incidents && (*occasion == Trigger::Warning || event.kind == occasion.name())
+            }
+            Trigger::Warning | Trigger::ServerDown | Trigger::ServerUp if is_repeated => false,
+            // This stands for the servers that only one node has lost.
+            Trigger::ServerDown if follows_incidents => condition == Some(ConditionKind::CannotServe),
+            Trigger::Warning => severity != Severity::Info,
             Trigger::Alert => severity == Severity::Alert,
             Trigger::Condition(kind) => condition == Some(*kind),
             kind => event.kind == kind.name(),

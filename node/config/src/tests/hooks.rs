@@ -123,8 +123,43 @@ fn a_hook_matches_its_listed_events_but_never_its_own() {
         [1, 0, 1, 0, 0]
     );
     assert_eq!(wanted("events = [\"warning\"]"), [0, 0, 0, 1, 0]);
-    assert_eq!(wanted("events = [\"verbose\"]"), [0, 0, 1, 1, 0]);
     assert_eq!(wanted("events = [\"alert\"]"), [0, 0, 0, 1, 0]);
+}
+
+#[test]
+fn a_hook_for_alerts_gets_a_dead_server_once_and_any_other_hook_gets_each_finding() {
+    let all = [
+        (Severity::Warning, "service web", "server-down"),
+        (Severity::Info, "service web", "server-up"),
+        (Severity::Warning, "service web", "detail"),
+        (Severity::Warning, "machine 10.1.0.11:80", "server-down"),
+        (Severity::Info, "machine 10.1.0.11:80", "server-up"),
+        (Severity::Warning, "service web", "cannot-serve"),
+        (Severity::Warning, "config", ""),
+    ];
+    for (lines, expected) in [
+        ("events = ['warning']", [0, 0, 0, 1, 1, 1, 1]),
+        ("events = ['server-down', 'server-up', 'alert']", [0, 0, 0, 1, 1, 1, 0]),
+        ("events = ['alert']", [0; 7]),
+        ("events = ['server-down', 'server-up']", [1, 1, 0, 0, 0, 0, 0]),
+        ("events = ['warning']\nabout = ['service web']", [1, 0, 1, 0, 0, 1, 0]),
+    ] {
+        let cluster = parse_cluster(&hook(&format!("{lines}\ncommand = ['/bin/true']")), "c").unwrap();
+        let wanted = all.map(|(severity, subject, kind)| {
+            let (subject, kind) = (subject.to_owned(), kind.to_owned());
+            let event = Event {
+                sequence: 1,
+                unix_ms: 0,
+                severity,
+                subject,
+                kind,
+                what: String::new(),
+                why: String::new(),
+            };
+            u8::from(cluster.hooks[0].wants(&event))
+        });
+        assert_eq!(wanted, expected, "{lines}");
+    }
 }
 
 #[test]

@@ -352,7 +352,7 @@ fn set_admin(server: &mut ServerView, admin: Admin) {
 }
 
 impl SwitchoverApi for FakeNode {
-    async fn facts_before_move(&self, _: bool) -> Facts {
+    async fn facts_before_move(&self, _: bool, _: Option<&str>) -> Facts {
         self.facts()
     }
 

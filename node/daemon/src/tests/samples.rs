@@ -172,6 +172,7 @@ fn member(id: u64, here: bool) -> MemberFacts {
         one_way: None,
         presence: None,
         unfit: None,
+        is_unsteady: false,
     }
 }
 

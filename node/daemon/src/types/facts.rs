@@ -257,6 +257,9 @@ pub struct MemberFacts {
     /// Why the member holds an address or a share only as the last resort, or as a witness cannot vote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfit: Option<Unfit>,
+    /// The member keeps disappearing. Only the node itself knows that.
+    #[serde(skip)]
+    pub is_unsteady: bool,
 }
 
 impl MemberFacts {

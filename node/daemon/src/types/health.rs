@@ -216,8 +216,7 @@ impl CheckView {
         self.elsewhere.iter().any(|other| !other.up)
     }
 
-    /// Describes the state: `down from here, up from lb2: HTTP 503 instead of 200-399, for 12s, 3 of 3
-    /// failed`.
+    /// Describes the state: `down from here, up from lb2: HTTP 503 instead of 200-399, for 12s`.
     #[must_use]
     pub fn describe(&self) -> String {
         let nodes = |up: bool| {
@@ -234,16 +233,18 @@ impl CheckView {
             (false, _, true) => "up".to_owned(),
         };
         match &self.reason {
-            Some(reason) => format!("{place}: {reason}, for {}, {}", age(self.state_age_ms), self.row()),
+            Some(reason) => format!("{place}: {reason}, for {}{}", age(self.state_age_ms), self.row()),
             None => place,
         }
     }
 
+    /// The progress towards the other state, if there is some.
     fn row(&self) -> String {
-        if self.passed_row > 0 {
-            return format!("{} of {} passed", self.passed_row, self.rise);
+        match (self.is_down(), self.passed_row, self.failed_row) {
+            (true, passed @ 1.., _) => format!(", {passed} of {} passed", self.rise),
+            (false, _, failed @ 1..) => format!(", {failed} of {} failed", self.fall),
+            _ => String::new(),
         }
-        format!("{} of {} failed", self.failed_row.min(self.fall), self.fall)
     }
 
     /// Another node that sees the opposite state, unless one of the two is probably about to follow the other.
@@ -281,7 +282,7 @@ pub(crate) fn is_on_the_node(address: &str) -> bool {
     address.starts_with('/') || address.parse().is_ok_and(|at: std::net::SocketAddr| at.ip().is_loopback())
 }
 
-/// The remedy for a server that fails for a reason of its own.
+/// The remedy for a server that fails for a reason of its own. The status replaces it with the step for its service.
 pub(crate) const CHECK_THE_SERVER: &str = "check the server";
 
 #[cfg(test)]
@@ -308,7 +309,7 @@ mod tests {
 
     #[test]
     fn down_from_here_is_reported_apart_from_down() {
-        let why = "HTTP 503 instead of 200-399, for 12s, 3 of 3 failed";
+        let why = "HTTP 503 instead of 200-399, for 12s";
         let reported = |elsewhere: Vec<Elsewhere>| {
             let view = CheckView { elsewhere, ..down() };
             (view.describe(), view.remedy(REMOTE))

@@ -14,7 +14,11 @@ const CONNECTIONS_EXPECTED: usize = 10_000;
 pub(crate) fn raise(events: &EventLog) {
     let before = limits::raise_open_files();
     let (severity, what, why) = describe(&before, limits::open_files().map_or(0, |now| now.soft));
-    events.record(severity, "node", what, why);
+    match severity {
+        Severity::Info => events.record(severity, "node", what, why),
+        // The condition `connection-limit` follows if it matters.
+        _ => events.record_detail("node", what, why),
+    }
 }
 
 /// The event about the limit. `now` is the limit after the raise.

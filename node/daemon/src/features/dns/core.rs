@@ -359,7 +359,7 @@ impl Tracker {
                 "DNS has no usable answer for {}; working servers keep their addresses",
                 FirstNames(&fail)
             );
-            events.record(Severity::Warning, "names", what, &*failing.reason);
+            events.record_detail("names", what, &*failing.reason);
         }
         if !recover.is_empty() {
             let what = format!("DNS has usable answers again for {}", FirstNames(&recover));

@@ -34,6 +34,8 @@ struct Driver {
     tickets: HashMap<Id, Ticket>,
     passwords: Arc<Passwords>,
     event_limit: EventLimit,
+    /// See [`events::flipped`].
+    stopped: HashSet<Key>,
     history: History,
     /// The claims in the file, and the write that is in progress.
     stored: Claims,
@@ -60,6 +62,7 @@ pub(crate) async fn watch(
         tickets,
         passwords,
         event_limit,
+        stopped: HashSet::new(),
         history,
         stored: node.files.read_json(FILE),
         storing,
@@ -199,7 +202,14 @@ impl Driver {
             return;
         };
         for (key, flip) in &flips {
-            events::flipped(&node.events, &mut self.event_limit, now.time, &core, (key, flip));
+            events::flipped(
+                &node.events,
+                &mut self.event_limit,
+                &mut self.stopped,
+                now.time,
+                &core,
+                (key, flip),
+            );
         }
         for change in ejections {
             events::ejection_changed(&node.events, &mut self.event_limit, now.time, change);

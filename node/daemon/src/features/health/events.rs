@@ -1,6 +1,8 @@
 //! The events about single servers. Alerts about whole services come from conditions.
 
-use cygnet_base::events::{EventLog, Severity};
+use std::collections::HashSet;
+
+use cygnet_base::events::{EventLog, SERVER_DOWN, SERVER_UP, Severity};
 use cygnet_base::names::server_with_address;
 use cygnet_base::time::Time;
 use cygnet_traffic::health::{EventLimit, Flip, Health, State};
@@ -9,10 +11,12 @@ use super::core::Core;
 use super::service::{EjectionChange, Upstream};
 use super::{Key, local};
 
-/// Records a change of a check's verdict, unless it is already known.
+/// Records a change of a check's verdict, unless it is already known. `stopped` has the servers that went down while they
+/// were drained. That is no warning, so their return is no `server-up`, even if they are ready by then.
 pub(super) fn flipped(
     events: &EventLog,
     limit: &mut EventLimit,
+    stopped: &mut HashSet<Key>,
     now: Time,
     core: &Core,
     (key, flip): (&Key, &Flip),
@@ -21,6 +25,12 @@ pub(super) fn flipped(
     let changes_role =
         (from.serves() && *to == State::OtherRole) || (*from == State::OtherRole && to.serves());
     let is_news = from.has_failed() != to.has_failed() || changes_role;
+    let was_stopped = is_news && stopped.remove(key);
+    let is_stopped = is_news && to.has_failed() && core.decision(service, server).health == Health::Drained;
+    if is_stopped {
+        stopped.retain(|known| core.targets.contains_key(known));
+        stopped.insert(key.clone());
+    }
     let Some(target) = core.targets.get(key).filter(|_| is_news && limit.pass(now, !to.has_failed())) else {
         return;
     };
@@ -38,16 +48,14 @@ pub(super) fn flipped(
         let (severity, kind, what) = local::event(to.serves(), target);
         return events.record_kind(severity, service, kind, what, why);
     };
-    // It may be stopped on purpose.
-    let is_drained = core.decision(service, server).health == Health::Drained;
     let (severity, kind, what) = match to {
-        State::Down | State::Starting if is_drained => (Severity::Info, "", "is drained, and down from here"),
-        _ if is_drained && from.has_failed() => (Severity::Info, "", "is drained, and up again"),
-        State::Down => (Severity::Warning, "server-down", "is down from here"),
-        State::Starting => (Severity::Warning, "server-down", "is starting, and cannot serve"),
-        _ if from.has_failed() => (Severity::Info, "server-up", "is up again"),
+        _ if is_stopped => (Severity::Info, "", "is drained, and down from here"),
+        _ if was_stopped && from.has_failed() => (Severity::Info, "", "is up again"),
+        State::Down => (Severity::Warning, SERVER_DOWN, "is down from here"),
+        State::Starting => (Severity::Warning, SERVER_DOWN, "is starting, and cannot serve"),
+        _ if from.has_failed() => (Severity::Info, SERVER_UP, "is up again"),
         State::OtherRole => (Severity::Info, "", "has another role now"),
-        _ => (Severity::Info, "server-up", "has the role of this service now"),
+        _ => (Severity::Info, SERVER_UP, "has the role of this service now"),
     };
     events.record_kind(
         severity,
@@ -65,8 +73,8 @@ pub(super) fn ejection_changed(events: &EventLog, limit: &mut EventLimit, now: T
         return;
     }
     let (severity, kind, what) = match is_back {
-        true => (Severity::Info, "server-up", "is back in the rotation"),
-        false => (Severity::Warning, "server-down", "has left the rotation"),
+        true => (Severity::Info, SERVER_UP, "is back in the rotation"),
+        false => (Severity::Warning, SERVER_DOWN, "has left the rotation"),
     };
     let what = format!("server {} {what}", server_with_address(&server, &address));
     events.record_kind(severity, &format!("service {service}"), kind, what, why);
@@ -76,12 +84,7 @@ pub(super) fn ejection_changed(events: &EventLog, limit: &mut EventLimit, now: T
 pub(super) fn suppressed(events: &EventLog, limit: &mut EventLimit, now: Time) {
     if let Some((downs, ups)) = limit.close(now) {
         let what = format!("servers went down {downs} more times, and came up {ups} more times");
-        events.record(
-            Severity::Warning,
-            "node",
-            what,
-            "too many changes for an event each; see `cygnet server list`",
-        );
+        events.record_detail("node", what, "too many changes for an event each; see `cygnet server list`");
     }
 }
 

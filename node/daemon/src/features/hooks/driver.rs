@@ -124,7 +124,7 @@ impl Attempts {
             hooks.node.events.record_kind(Severity::Warning, &subject_of(&vip), MOVE_EVENT, what, why);
             let vips = vips.clone();
             self.background.spawn(async move {
-                vips.move_addresses(MoveRequest { vips: vec![vip], to: Some(to), dry_run: false }).await;
+                vips.move_addresses(MoveRequest::own(vec![vip], to)).await;
             });
         }
     }

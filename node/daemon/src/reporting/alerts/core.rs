@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cygnet_base::coverage;
-use cygnet_base::events::{CLEARED, ConditionKind, Event, EventLog, Severity};
+use cygnet_base::events::{CLEARED, ConditionKind, Event, EventLog, SERVER_DOWN, SERVER_UP, Severity};
 use cygnet_base::time::Time;
 use cygnet_config::model::ClusterConfig;
 use cygnet_ha::state::Chronicle;
@@ -34,6 +34,8 @@ pub struct Inputs<'i> {
     pub view: &'i ClusterView,
     /// The conditions in this node's status.
     pub conditions: Vec<Condition>,
+    /// The subjects of the lost nodes that need no alert of their own.
+    pub covered_losses: &'i [String],
     pub config: &'i ClusterConfig,
     pub vips: &'i [VipView],
     /// Whether the log has caught up since the start, or is no longer waited for.
@@ -133,6 +135,13 @@ fn is_offline(inputs: &Inputs<'_>) -> bool {
 fn sightings(inputs: &Inputs<'_>) -> Vec<Sighting> {
     let is_offline = is_offline(inputs);
     let announced = |condition: &Condition| {
+        if condition.kind == SERVER_DOWN {
+            return Some(Sighting {
+                description: describe(condition),
+                grace: Duration::ZERO,
+                is_inhibited: is_offline,
+            });
+        }
         let kind = ConditionKind::from_word(&condition.kind).filter(|kind| kind.severity().is_some())?;
         let grace = match kind {
             ConditionKind::NodeLost => return None,
@@ -149,12 +158,12 @@ fn sightings(inputs: &Inputs<'_>) -> Vec<Sighting> {
             || matches!(condition.about(), Subject::Service(_) | Subject::Machine(_));
         Some(Sighting { description: describe(condition), grace, is_inhibited: is_offline && is_effect })
     };
-    let absences = inputs.view.peers.iter().filter_map(|peer| absence(peer, &inputs.conditions, is_offline));
+    let absences = inputs.view.peers.iter().filter_map(|peer| absence(peer, inputs, is_offline));
     inputs.conditions.iter().filter_map(announced).chain(absences).collect()
 }
 
 /// The condition `node-lost` for a peer that is not connected.
-fn absence(peer: &Peer, conditions: &[Condition], is_inhibited: bool) -> Option<Sighting> {
+fn absence(peer: &Peer, inputs: &Inputs<'_>, is_offline: bool) -> Option<Sighting> {
     let grace = match peer.presence {
         Presence::Connected => return None,
         Presence::Lost if peer.last_report.is_none() => BOOT_GRACE,
@@ -163,7 +172,10 @@ fn absence(peer: &Peer, conditions: &[Condition], is_inhibited: bool) -> Option<
         Presence::Awaited | Presence::Restarting | Presence::Upgrading => UPGRADE_TIME,
     };
     let (kind, subject) = (ConditionKind::NodeLost.word().to_owned(), findings::node(&peer.name));
-    let description = match conditions.iter().find(|it| it.kind == kind && it.subject == subject) {
+    let find = |kind: &str| inputs.conditions.iter().find(|it| it.kind == kind && it.subject == subject);
+    let is_crash_loop = peer.is_unsteady() && find(ConditionKind::NodeFault.word()).is_some();
+    let is_covered = is_offline || is_crash_loop || inputs.covered_losses.contains(&subject);
+    let description = match find(&kind) {
         Some(condition) => describe(condition),
         None => {
             let remedy = format!("check `systemctl status cygnet` on {}", peer.name);
@@ -172,7 +184,7 @@ fn absence(peer: &Peer, conditions: &[Condition], is_inhibited: bool) -> Option<
     };
     // A drained node may be stopped on purpose.
     let is_drained = peer.last_report.as_ref().is_some_and(|report| report.drained);
-    Some(Sighting { description, grace, is_inhibited: is_inhibited || is_drained })
+    Some(Sighting { description, grace, is_inhibited: is_covered || is_drained })
 }
 
 fn describe(Condition { kind, subject, reason }: &Condition) -> Description {
@@ -209,10 +221,11 @@ fn latest_beginnings(chronicle: &Chronicle) -> BTreeMap<Key, Description> {
 impl Announcement {
     /// Reads an event that [`Announcement::record`] has written.
     fn of(event: &Event) -> Option<Self> {
-        let kind = ConditionKind::of_event(&event.kind)?.word().to_owned();
+        let kind =
+            if event.announces_server() { SERVER_DOWN } else { ConditionKind::of_event(&event.kind)?.word() };
         let Event { subject, what, why, .. } = event.clone();
-        let description = Description { kind, subject, what, remedy: why };
-        Some(if event.kind.ends_with(CLEARED) { Self::Ended(description) } else { Self::Began(description) })
+        let description = Description { kind: kind.to_owned(), subject, what, remedy: why };
+        Some(if event.kind == kind { Self::Began(description) } else { Self::Ended(description) })
     }
 
     /// Writes the announcement as an event.
@@ -223,8 +236,9 @@ impl Announcement {
                 events.record_kind(severity, &began.subject, &began.kind, began.what, began.remedy);
             }
             Self::Ended(Description { kind, subject, what, .. }) => {
-                let (kind, what) = (format!("{kind}{CLEARED}"), format!("cleared: {what}"));
-                events.record_kind(Severity::Info, &subject, &kind, what, "");
+                let kind =
+                    if kind == SERVER_DOWN { SERVER_UP.to_owned() } else { format!("{kind}{CLEARED}") };
+                events.record_kind(Severity::Info, &subject, &kind, format!("cleared: {what}"), "");
             }
         }
     }

@@ -7,6 +7,7 @@
 pub mod core;
 mod counter;
 mod crowds;
+mod dead_servers;
 mod incidents;
 mod marks;
 mod tracker;
@@ -20,7 +21,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use self::core::{Core, Inputs, Stored};
-use self::incidents::Incidents;
+use self::incidents::{Incidents, Step};
 
 use crate::base::task;
 use crate::reporting::status::agreement::Worst;
@@ -115,19 +116,25 @@ impl Alerts {
         let has_own_hook = |subject: &str| {
             running.cluster.hooks.iter().any(|hook| hook.about.iter().any(|it| it == subject))
         };
-        let marks = || self.core.lock().as_ref().map(Core::marks).unwrap_or_default();
-        let conditions = crowds::sum_up(conditions, &facts.services, has_own_hook, marks);
         let is_wanted = |it: &Condition| {
             let mut triggers = running.cluster.hooks.iter().flat_map(|hook| &hook.events);
             has_own_hook(&it.subject)
                 || triggers.any(|on| matches!(on, Trigger::Condition(kind) if kind.word() == it.kind))
         };
-        let conditions =
-            self.incidents.lock().reduce(node.now(), conditions, &facts.services, is_wanted, &marks());
+        let marks = self.core.lock().as_ref().map(Core::marks).unwrap_or_default();
+        let sum_up = |conditions| crowds::sum_up(conditions, &facts.services, has_own_hook, || marks.clone());
+        let step = Step {
+            now: node.now(),
+            facts: &facts,
+            marks: marks::decode(&marks).unwrap_or_default(),
+            is_wanted: &is_wanted,
+        };
+        let (conditions, covered_losses) = self.incidents.lock().reduce(&step, conditions, sum_up);
         let inputs = Inputs {
             name: &node.config.name,
             view: &view,
             conditions,
+            covered_losses: &covered_losses,
             config: &running.cluster,
             vips: &facts.vips,
             is_caught_up,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cygnet_base::coverage;
-use cygnet_base::events::{ConditionKind, Severity};
+use cygnet_base::events::{ConditionKind, SERVER_DOWN, Severity};
 use cygnet_base::time::Time;
 use serde::{Deserialize, Serialize};
 
@@ -55,7 +55,11 @@ impl Description {
 
     /// `None`: conditions of this kind are not announced.
     pub(super) fn severity(&self) -> Option<Severity> {
-        ConditionKind::from_word(&self.kind)?.severity()
+        if self.kind == SERVER_DOWN {
+            Some(Severity::Warning)
+        } else {
+            ConditionKind::from_word(&self.kind)?.severity()
+        }
     }
 }
 

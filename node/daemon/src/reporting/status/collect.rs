@@ -19,6 +19,7 @@ use tokio::time::sleep;
 
 use super::Status;
 use super::focus::Focus;
+use super::local::UNBUFFERED;
 use crate::base::costly::{Throttle, aside};
 use crate::features::acme::Acme;
 use crate::features::bans::store::BanStore;
@@ -42,6 +43,7 @@ use crate::operations::configuration::cluster_file::ClusterFile;
 use crate::reporting::page::PortFacts;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::running::Running;
+use crate::shared::view::Peer;
 use crate::shared::{ability, drained_machines};
 use crate::types::counts::CountsQuery;
 use crate::types::facts::{
@@ -65,12 +67,6 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait after a server has changed its state, so that servers that go down together are in one
 /// report.
 const REPORT_DELAY: Duration = Duration::from_millis(50);
-
-const UNBUFFERED: Fault = Fault::alert(
-    "node",
-    "request bodies cannot be buffered",
-    "free space on the disk of state_dir, or lower `max_body`; `cygnet events --kind client-refused` shows the error",
-);
 
 const FLOWS_FULL: Fault = Fault::alert(
     "node",
@@ -321,6 +317,7 @@ impl StatusCollector {
                 one_way: member.one_way.clone(),
                 presence: seen.map(|peer| peer.presence),
                 unfit: if here { view.unfit.clone() } else { seen.and_then(|peer| peer.unfit.clone()) },
+                is_unsteady: seen.is_some_and(Peer::is_unsteady),
             }
         };
         status.members.iter().map(member).collect()

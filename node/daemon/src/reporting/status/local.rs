@@ -1,11 +1,12 @@
 //! Conditions that only the node on which they occur can observe. It reports them, so that the verdict is the same
 //! on all nodes.
 
-use cygnet_base::events::ConditionKind as Kind;
+use cygnet_base::events::{ConditionKind as Kind, Fault};
+use cygnet_ha::vip::ranking::fitness::Check;
 
-use super::services::{describe_lost_server, lost_servers};
+use super::services::{lost_server, lost_servers};
 use crate::features::{responses, verdict};
-use crate::types::facts::{Facts, TrafficFaults};
+use crate::types::facts::{Facts, MemberFacts, TrafficFaults};
 use crate::types::findings::{
     self, Condition, Findings, PAGE_SUBJECT, Reason, degraded, down, named, subject,
 };
@@ -16,6 +17,23 @@ use crate::types::trouble_state::TroubleState;
 const CONDITIONS_REPORTED_MAX: usize = 4;
 const TEXT_CHARS_MAX: usize = 200;
 
+pub(super) const UNBUFFERED: Fault = Fault::alert(
+    "node",
+    "request bodies cannot be buffered",
+    "free space on the disk of state_dir, or lower `max_body`; `cygnet events --kind client-refused` shows the error",
+);
+
+/// Whether a condition counts the clients that a failed check of its node turns away. The line of that check has the cause.
+fn is_explained(member: Option<&MemberFacts>, kind: Kind, remedy: &str) -> bool {
+    let check = match kind {
+        Kind::CannotConnect => Check::Ports,
+        Kind::NodeFault if remedy == UNBUFFERED.open("", "").remedy => Check::Uploads,
+        _ => return false,
+    };
+    let unable = member.and_then(|member| member.current_report()?.unable.as_ref());
+    unable.is_some_and(|unable| unable.services.values().any(|why| why.check == check))
+}
+
 /// The conditions for this node's report.
 pub(crate) fn report(facts: &Facts, marks: ConditionsReport) -> ConditionsReport {
     let mut found = Findings::default();
@@ -25,8 +43,7 @@ pub(crate) fn report(facts: &Facts, marks: ConditionsReport) -> ConditionsReport
         if let Some(trouble) =
             lost_servers(service).into_iter().find(|trouble| trouble.state == TroubleState::Ejected)
         {
-            let reason = degraded(describe_lost_server(service, trouble), &trouble.remedy);
-            found.add(Kind::ServerFailed, &subject(&service.name), reason);
+            found.add(Kind::ServerFailed, &subject(&service.name), lost_server(service, trouble));
         }
     }
     let (mut local, _) = found.finish();
@@ -41,12 +58,16 @@ pub(crate) fn report(facts: &Facts, marks: ConditionsReport) -> ConditionsReport
 pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
     local_conditions(facts, found);
     let others = facts.members.iter().filter(|member| !member.here);
-    let reports = others.filter_map(|member| member.report_of_roles()?.conditions.as_ref());
-    for Condition { kind, subject, reason } in reports.flat_map(|report| &report.local) {
+    let reports = others.filter_map(|member| Some((member, member.report_of_roles()?.conditions.as_ref()?)));
+    let conditions = reports.flat_map(|(member, report)| report.local.iter().map(move |it| (member, it)));
+    for (member, Condition { kind, subject, reason }) in conditions {
         match Kind::from_word(kind) {
             // The line of the outage says it all.
             Some(Kind::ServerErrors) if found.has(Kind::RequestsFail, subject) => {
                 found.add_grouped(Kind::ServerErrors, subject, reason.clone());
+            }
+            Some(kind) if is_explained(Some(member), kind, &reason.remedy) => {
+                found.add_grouped(kind, subject, reason.clone());
             }
             Some(kind) => found.add(kind, subject, reason.clone()),
             None => {}
@@ -57,10 +78,11 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
 fn local_conditions(facts: &Facts, found: &mut Findings) {
     let (node, TrafficFaults { full, cannot_connect, logs, alarms, connection_limit, page, open, .. }) =
         (&facts.node, &facts.faults);
+    let own = facts.members.iter().find(|member| member.here);
     let mut refusals = |kind: Kind, names: &[String], why: &str, remedy: &str| {
         let reason =
             |names: &[String]| degraded(format!("{}: {node} refuses clients: {why}", named(names)), remedy);
-        if !names.is_empty() {
+        if !names.is_empty() && !is_explained(own, kind, remedy) {
             found.add_line(reason(names));
         }
         for name in names {
@@ -83,9 +105,12 @@ fn local_conditions(facts: &Facts, found: &mut Findings) {
     for fault in open {
         let this_node = findings::node(node);
         let reason = degraded(format!("{this_node}: {}: {}", fault.what, fault.why), &fault.remedy);
-        found.add(fault.condition_kind(), fault.subject.as_ref().unwrap_or(&this_node), reason);
+        if !is_explained(own, fault.condition_kind(), &fault.remedy) {
+            found.add_line(reason.clone());
+        }
+        found.add_grouped(fault.condition_kind(), fault.subject.as_ref().unwrap_or(&this_node), reason);
     }
-    verdict::status::reasons(node, &facts.services, alarms, found);
+    verdict::status::reasons(&facts.services, alarms, found);
     responses::status::unknown_hosts(node, &facts.faults, found);
     if let Some(connections) = connection_limit {
         found.add(Kind::ConnectionLimit, &findings::node(node), at_connection_limit(facts, *connections));

@@ -14,6 +14,7 @@ mod focus;
 mod incidents;
 mod listeners;
 pub(crate) mod local;
+pub(crate) mod repairs;
 pub(crate) mod routes;
 pub(crate) mod services;
 mod summary;

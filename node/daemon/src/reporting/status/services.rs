@@ -9,13 +9,13 @@ use cygnet_ha::vip::ranking::fitness::Check;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::tls::{LOCAL_CERTIFICATE_PREFIX, Stage};
 
-use super::listeners;
+use super::{listeners, repairs};
 use crate::base::age::age;
 use crate::features::certificates::expiry::renewal;
 use crate::types::acme::is_acme;
 use crate::types::facts::{CertificateFacts, Facts, MemberFacts, ServiceFacts, Trouble, own_unable};
 use crate::types::findings::{Findings, Reason, VIP, Verdict, degraded, down, named, node, note, subject};
-use crate::types::health::{CHECK_THE_SERVER, is_on_the_node};
+use crate::types::health::is_on_the_node;
 use crate::types::obstacle::Obstacle;
 use crate::types::report::NodeReport;
 use crate::types::trouble_state::TroubleState;
@@ -207,16 +207,19 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
         _ => String::new(),
     };
     let drained = |service: &&ServiceFacts| service.servers_drained > 0 && service.servers_failed.is_empty();
-    let remedy = match troubles.first() {
+    let repair = repairs::remedy(services, &troubles);
+    let remedy = match why.check {
         _ if has_deposed => "cygnet server list",
         _ if lacks_role => "promote or demote one; `cygnet server list` shows their roles",
         _ if is_undecided => "restore the link to the other nodes, or stop or demote the wrong primary",
+        // Its text ends with the remedy.
+        Check::Path => "",
         _ if !has_no_server => "cygnet events",
         _ if services.iter().all(drained) => {
             "`cygnet server list` shows the drained servers; return one with `cygnet server ready SERVER`, or through its agent if that has drained it"
         }
-        Some(first) if first.remedy != CHECK_THE_SERVER => &first.remedy,
-        _ => "cygnet server list --failed",
+        _ if troubles.is_empty() => "cygnet server list --failed",
+        _ => &repair,
     };
     match is_down {
         true => down(format!("{}: {why}{counts}", named(&names)), remedy),
@@ -288,7 +291,7 @@ fn note_untried(service: &ServiceFacts, found: &mut Findings) {
             subject(&service.name),
             FirstNames(&service.servers_untried)
         );
-        found.add_line(note(what, "check the server, or give the service a health check"));
+        found.add_line(note(what, "give the service a health check"));
     }
 }
 
@@ -341,9 +344,10 @@ fn check_local_programs(facts: &Facts, found: &mut Findings) {
     }
 }
 
-pub(super) fn describe_lost_server(service: &ServiceFacts, trouble: &Trouble) -> String {
+pub(super) fn lost_server(service: &ServiceFacts, trouble: &Trouble) -> Reason {
     let server = if trouble.spare { "spare server" } else { "server" };
-    format!("service {}: {server} {} is {}", service.name, trouble.label(), trouble.what)
+    let what = format!("service {}: {server} {} is {}", service.name, trouble.label(), trouble.what);
+    degraded(what, repairs::remedy(&[service], &[trouble]))
 }
 
 /// The problems of a service's servers that affect the verdict.
@@ -362,15 +366,20 @@ fn check_servers(facts: &Facts, found: &mut Findings) {
     for service in &facts.services {
         if let [first, more @ ..] = &lost_servers(service)[..] {
             let more = if more.is_empty() { String::new() } else { format!("; {} more failed", more.len()) };
-            let reason = degraded(format!("{}{more}", describe_lost_server(service, first)), &first.remedy);
+            let mut reason = lost_server(service, first);
+            reason.what += &more;
             found.add_grouped(Kind::ServerFailed, &subject(&service.name), reason);
         }
     }
-    add_server_lines(facts, |_| true, found);
+    add_server_lines(facts, &|_| true, found);
 }
 
 /// The lines about the missing servers of some services, grouped by machine.
-pub(super) fn add_server_lines(facts: &Facts, is_wanted: fn(&&ServiceFacts) -> bool, found: &mut Findings) {
+pub(super) fn add_server_lines(
+    facts: &Facts,
+    is_wanted: &dyn Fn(&&ServiceFacts) -> bool,
+    found: &mut Findings,
+) {
     let mut hosts: BTreeMap<(&str, bool), Vec<(&ServiceFacts, &Trouble)>> = BTreeMap::new();
     for service in facts.services.iter().filter(is_wanted) {
         for trouble in lost_servers(service) {
@@ -393,7 +402,7 @@ pub(super) fn add_server_lines(facts: &Facts, is_wanted: fn(&&ServiceFacts) -> b
         let (service, trouble) = lost[0];
         if names.len() == 1 {
             for (_, trouble) in &lost {
-                found.add_line(degraded(describe_lost_server(service, trouble), trouble.remedy.as_str()));
+                found.add_line(lost_server(service, trouble));
             }
             continue;
         }
@@ -421,7 +430,10 @@ pub(super) fn add_server_lines(facts: &Facts, is_wanted: fn(&&ServiceFacts) -> b
                 format!("{host} is {}: {} services ({})", trouble.what, names.len(), FirstNames(&names))
             }
         };
-        found.add_line(degraded(what, trouble.remedy.as_str()));
+        let cause =
+            if here && !trouble.cause.is_empty() { format!(": {}", trouble.cause) } else { String::new() };
+        let (services, servers): (Vec<_>, Vec<_>) = lost.into_iter().unzip();
+        found.add_line(degraded(what + &cause, repairs::remedy(&services, &servers)));
     }
 }
 
@@ -445,9 +457,10 @@ fn check_peer_services(facts: &Facts, member: &MemberFacts, found: &mut Findings
     }
     let remedy = format!("cygnet status on {}", member.name);
     for ((holds, why), names) in causes {
+        let remedy = if why.check == Check::Path { "" } else { &remedy };
         let reason = |names: &[&str]| {
             let what = format!("{} cannot serve {}: {why}", member.name, FirstNames(names));
-            if holds { down(what, &remedy) } else { degraded(what, &remedy) }
+            if holds { down(what, remedy) } else { degraded(what, remedy) }
         };
         found.add_line(reason(&names));
         for name in names {

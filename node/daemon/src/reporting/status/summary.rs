@@ -40,14 +40,13 @@ pub(super) fn summary(facts: &Facts) -> String {
         active.extend(advertisers.iter().map(ToString::to_string));
     }
     let active = list(active);
-    let holder = nodes.iter().find(|node| !node.with_role(Role::Active).is_empty());
     let (mut serving, mut draining, mut standby) = (Vec::new(), Vec::new(), Vec::new());
     for node in &nodes {
         match spread_role(facts, node.name) {
             Some((SpreadRole::Serving, _)) => serving.push(node.name.to_owned()),
             Some((SpreadRole::Draining, left)) => draining.push(format!("{}({left} connections)", node.name)),
             _ if !node.with_role(Role::Active).is_empty() => {}
-            _ => standby.push(format!("{}({})", node.name, node.describe_readiness(holder))),
+            _ => standby.push(format!("{}({})", node.name, node.describe_readiness())),
         }
     }
     let roles = if spread_role(facts, &facts.node).is_some() {
@@ -166,25 +165,13 @@ impl<'f> NodeRoles<'f> {
         self.roles.iter().filter(|(_, is)| **is == role).map(|(vip, _)| *vip).collect()
     }
 
-    /// Describes whether the node could take over from `holder`. A service that the holder cannot serve either is no
-    /// fault of the standby.
-    fn describe_readiness(&self, holder: Option<&Self>) -> String {
-        if let Some(obstacle) = self.obstacle {
-            return obstacle.to_owned();
-        }
-        let is_complete = |node: &Self| node.lost.len() == node.lost_count;
-        let only_here =
-            self.lost.iter().filter(|name| holder.is_none_or(|holder| !holder.lost.contains(*name)));
-        let (names, count) = if is_complete(self) && holder.is_none_or(is_complete) {
-            (only_here.clone().collect(), only_here.count())
-        } else {
-            (Vec::new(), self.lost_count.saturating_sub(holder.map_or(0, |holder| holder.lost_count)))
-        };
-        match (&names[..], count) {
-            (_, 0) => "ready".to_owned(),
-            ([one], _) => format!("without {one}"),
-            (_, 1) => "without 1 service".to_owned(),
-            _ => format!("without {count} services"),
+    /// Describes whether the node could take over, and what it would not serve then.
+    fn describe_readiness(&self) -> String {
+        match (self.obstacle, self.lost.first(), self.lost_count) {
+            (Some(obstacle), ..) => obstacle.to_owned(),
+            (None, _, 0) => "ready".to_owned(),
+            (None, Some(one), 1) => format!("without {one}"),
+            (None, _, count) => format!("without {count} services"),
         }
     }
 }

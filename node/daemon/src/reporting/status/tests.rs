@@ -345,7 +345,9 @@ fn a_failed_machine_is_named_once_for_all_its_services() {
     assert_eq!(verdict, Verdict::Degraded);
     assert_eq!(
         reasons,
-        ["all servers on 10.1.0.13 are down: 7 services (web-00, web-01, web-02 and 4 more)"]
+        [
+            "all servers on 10.1.0.13 are down: 7 services (web-00, web-01, web-02 and 4 more): it refuses connections"
+        ]
     );
 }
 
@@ -357,7 +359,10 @@ fn a_full_machine_is_not_called_down() {
             service.troubles = vec![Trouble { state: "full".into(), failed: true, ..trouble("s2", 13) }];
         }
     });
-    assert_eq!(reasons, ["all servers on 10.1.0.13 are full: 2 services (web-00, web-01)"]);
+    assert_eq!(
+        reasons,
+        ["all servers on 10.1.0.13 are full: 2 services (web-00, web-01): it refuses connections"]
+    );
 }
 
 #[test]
@@ -750,7 +755,11 @@ fn services_that_share_a_line_have_a_condition_each() {
     let conditions: Vec<_> = status.conditions.iter().map(|it| (&*it.kind, &*it.subject)).collect();
     assert_eq!(conditions, [("no-server", "service shop"), ("no-server", "service blog")]);
     assert_eq!(status.reasons.len(), 1);
-    assert!(status.summary.contains("standby=lb2(ready)"), "the holder lacks them too: {}", status.summary);
+    assert!(
+        status.summary.contains("standby=lb2(without 2 services)"),
+        "a move would not help: {}",
+        status.summary
+    );
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use cygnet_base::events::ConditionKind as Kind;
 use cygnet_base::names::FirstNames;
 use cygnet_base::vip::{Mode, RouteView, shown};
+use cygnet_ha::vip::ranking::fitness::Check;
 use cygnet_ha::vip::{Role, VipView};
 
 use crate::base::age::age;
@@ -59,8 +60,15 @@ fn check_ability(facts: &Facts, found: &mut Findings) {
     let names: Vec<&str> = down.iter().map(|vip| vip.name.as_str()).collect();
     let why = if facts.ready { &first.reason } else { &facts.ready_reason };
     let what = format!("{} cannot hold vip {}: {why}", facts.node, FirstNames(&names));
-    let remedy = format!("`cygnet status` on {}", facts.node);
+    let remedy = match &first.ranking.wait {
+        Some(wait) if wait.check == Check::Link => link_remedy(&facts.node),
+        _ => format!("`cygnet events` on {} shows when it began", facts.node),
+    };
     found.add_grouped(Kind::CannotHold, &findings::node(&facts.node), degraded(what, remedy));
+}
+
+fn link_remedy(node: &str) -> String {
+    format!("check that interface of {node}, its cable and its switch port")
 }
 
 /// The subject of conditions about a virtual address.
@@ -269,7 +277,9 @@ fn explain_missing_standby(facts: &Facts) -> String {
     let text = others.filter_map(|member| {
         let report = member.current_report()?;
         if report.ready {
-            return Some(format!("{} is out of the election: {}", member.name, report.why_down.as_ref()?));
+            let why = format!("{} is out of the election: {}", member.name, report.why_down.as_ref()?);
+            let lacks_link = report.waits.values().any(|wait| wait.check == Check::Link);
+            return Some(if lacks_link { format!("{why}; {}", link_remedy(&member.name)) } else { why });
         }
         let remedy = if report.drained { "cygnet node ready" } else { "cygnet events" };
         Some(format!("{} is not ready: {}; `{remedy}` there", member.name, report.ready_reason))

@@ -167,12 +167,7 @@ pub(crate) fn server_blacklisted(
                 server_with_address(name, address)
             )
         });
-        worker.events.record(
-            Severity::Warning,
-            &subject(service),
-            what + &more(suppressed),
-            error.to_string(),
-        );
+        worker.events.record_detail(&subject(service), what + &more(suppressed), error.to_string());
         if let Some(observer) = &service.observer {
             observer.blacklisting_recorded();
         }
@@ -200,7 +195,7 @@ pub(crate) fn connect_not_started(
             more(suppressed)
         );
         let why = cause(error, server.source.as_ref().ok().copied());
-        worker.events.record(Severity::Warning, &subject(service), what, why);
+        worker.events.record_detail(&subject(service), what, why);
     }
 }
 
@@ -236,7 +231,7 @@ pub(crate) fn request_failed(
             server_label(&server.name, &server.address),
             more(suppressed)
         );
-        worker.events.record(Severity::Warning, &subject(service), what, reason);
+        worker.events.record_detail(&subject(service), what, reason);
     }
 }
 

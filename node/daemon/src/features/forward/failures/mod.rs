@@ -11,7 +11,7 @@ pub(super) mod udp;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use cygnet_base::events::{EventLog, Severity};
+use cygnet_base::events::EventLog;
 use cygnet_base::names::server_with_address;
 use cygnet_base::time::Time;
 use cygnet_netlink::netfilter::conntrack::Connection;
@@ -66,7 +66,7 @@ impl<'p> Upstream<'p> {
             let subject = format!("service {}", self.service.name);
             let what =
                 format!("server {} is blacklisted", server_with_address(&self.server.name, &self.address));
-            events.record(Severity::Warning, &subject, what, ServerFailure::Refused.to_string());
+            events.record_detail(&subject, what, ServerFailure::Refused.to_string());
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Finds duplicate events: each node reports a server that goes down, but a hook should notify people once.
 
+use cygnet_base::events::{SERVER_DOWN, SERVER_UP};
 use cygnet_config::model::CERTIFICATE_EVENT;
 use cygnet_ha::state::{Chronicle, Remembered};
 
@@ -8,12 +9,12 @@ use cygnet_ha::state::{Chronicle, Remembered};
 const DUPLICATE_WINDOW_MS: u64 = 60_000;
 
 /// The kinds of events that every node records for the same server or certificate.
-const PER_NODE_KINDS: [&str; 3] = ["server-down", "server-up", CERTIFICATE_EVENT];
+const PER_NODE_KINDS: [&str; 3] = [SERVER_DOWN, SERVER_UP, CERTIFICATE_EVENT];
 
 /// Whether another node has recorded the same event before, at least as often as this one. All nodes get the same
 /// result.
 pub(super) fn is_duplicate(chronicle: &Chronicle, recorded: &Remembered) -> bool {
-    if !PER_NODE_KINDS.contains(&recorded.event.kind.as_str()) {
+    if !PER_NODE_KINDS.contains(&recorded.event.kind.as_str()) || recorded.event.announces_server() {
         return false;
     }
     let is_same = |other: &&std::sync::Arc<Remembered>| {

@@ -83,6 +83,7 @@ impl Node {
                 name: "lb2",
                 view: &view,
                 conditions: self.conditions.clone(),
+                covered_losses: &[],
                 config: &ClusterConfig::default(),
                 vips: &[],
                 is_caught_up: true,
@@ -213,6 +214,18 @@ fn an_alert_that_only_the_history_has_gets_its_all_clear() {
     node.hear(Some(no_marks()));
     node.commit(Severity::Alert, "no-server", "service web");
     assert_eq!(node.run(20), "-");
+}
+
+#[test]
+fn a_dead_server_is_announced_like_a_condition_and_the_finding_of_a_node_is_no_announcement() {
+    let mut node = Node::new();
+    node.hear(Some(no_marks()));
+    node.commit(Severity::Warning, SERVER_DOWN, "service web");
+    assert_eq!(node.run(20), "");
+    node.see(SERVER_DOWN, &["machine 10.1.0.11:80"]);
+    assert_eq!(node.run(5), "+");
+    node.see(SERVER_DOWN, &[]);
+    assert_eq!(node.run(5), "+-");
 }
 
 #[test]

@@ -55,10 +55,13 @@ pub(super) fn group(facts: &Facts, conditions: &[Condition]) -> Vec<Incident> {
     incidents
 }
 
-/// The conditions that follow from the state of a node or from failing clients, and are no worse than their cause.
-pub(super) fn consequences<'c>(facts: &Facts, conditions: &'c [Condition]) -> Vec<&'c Condition> {
+/// The states of nodes and the failures of clients, and the conditions that follow from them and are no worse.
+pub(super) fn causes_and_effects<'c>(
+    facts: &Facts,
+    conditions: &'c [Condition],
+) -> (Vec<&'c Condition>, Vec<&'c Condition>) {
     let mut rest: Vec<&Condition> = conditions.iter().collect();
-    let mut found = Vec::new();
+    let (mut all_causes, mut all_effects) = (Vec::new(), Vec::new());
     for take_incident in [unready_node, lost_nodes, stopped_logs, outages] {
         let mut members = rest.clone();
         let Some(incident) = take_incident(facts, &mut rest) else { continue };
@@ -67,9 +70,10 @@ pub(super) fn consequences<'c>(facts: &Facts, conditions: &'c [Condition]) -> Ve
         let (causes, effects): (Vec<&Condition>, Vec<_>) =
             members.into_iter().partition(|it| it.kind == incident.kind);
         let worst = causes.iter().map(|cause| cause.reason.verdict).fold(Verdict::Ok, Verdict::max);
-        found.extend(effects.into_iter().filter(|effect| effect.reason.verdict <= worst));
+        all_effects.extend(effects.into_iter().filter(|effect| effect.reason.verdict <= worst));
+        all_causes.extend(causes);
     }
-    found
+    (all_causes, all_effects)
 }
 
 impl Incident {

@@ -7,34 +7,17 @@ use cygnet_base::events::ConditionKind as Kind;
 use cygnet_base::names::FirstNames;
 use cygnet_ha::vip::ranking::fitness::Check;
 
-use super::{Incident, SEPARATE_MAX, by_service, is_any, merge_many, shorten, take};
+use super::{Incident, by_service, is_any, merge_many, shorten, take};
+use crate::reporting::status::repairs::{could_promote, hosts, locations, most_frequent, remedy};
 use crate::reporting::status::services::lost_servers;
 use crate::types::facts::{Facts, ServiceFacts, Trouble};
 use crate::types::findings::{Condition, subject};
-use crate::types::health::CHECK_THE_SERVER;
 
 /// A service that has lost servers, and the conditions that result from that.
 struct Loss<'f> {
     service: &'f ServiceFacts,
     servers: Vec<&'f Trouble>,
     conditions: Vec<&'f Condition>,
-}
-
-impl Loss<'_> {
-    /// Whether the service has lost its primary, and has a server that responds in another role.
-    fn could_promote(&self) -> bool {
-        let ServiceFacts { primaries, servers, servers_usable, servers_drained, servers_failed, .. } =
-            self.service;
-        !primaries.is_empty()
-            && self.service.deposed.is_empty()
-            && *servers_usable == 0
-            && *servers > servers_drained + servers_failed.len()
-    }
-
-    /// Whether the service has a primary, which a former one must not rival.
-    fn has_primary(&self) -> bool {
-        !self.service.primaries.is_empty() && self.service.servers_usable > 0
-    }
 }
 
 /// Takes the conditions that failed servers cause out of `rest`.
@@ -98,31 +81,13 @@ fn incident(facts: &Facts, losses: &[Loss<'_>]) -> Option<Incident> {
     let incident = Incident::new(facts, &causes, &effects)?;
     let mut details = describe_errors(&servers);
     details.extend(describe_effects(&incident, losses));
-    Some(Incident { title: title(losses, &servers), details, remedy: remedy(losses, &servers), ..incident })
-}
-
-/// The machines of the servers, in the order of their first appearance.
-fn hosts<'f>(servers: &[&'f Trouble]) -> Vec<&'f str> {
-    let mut seen = BTreeSet::new();
-    servers.iter().map(|server| server.host.as_str()).filter(|host| seen.insert(*host)).collect()
-}
-
-/// The addresses of the servers. A machine that has lost all of its several ports is named once, without them.
-fn locations<'f>(servers: &[&'f Trouble]) -> Vec<&'f str> {
-    let mut addresses: HashMap<&str, BTreeSet<&str>> = HashMap::new();
-    for server in servers {
-        addresses.entry(&server.host).or_default().insert(&server.address);
-    }
-    let mut seen = BTreeSet::new();
-    let mut locations = Vec::new();
-    for server in servers {
-        let is_machine = server.whole_host && addresses[server.host.as_str()].len() > 1;
-        let location = if is_machine || server.address.is_empty() { &server.host } else { &server.address };
-        if seen.insert(location) {
-            locations.push(location.as_str());
-        }
-    }
-    locations
+    let services: Vec<&ServiceFacts> = losses.iter().map(|loss| loss.service).collect();
+    Some(Incident {
+        title: title(losses, &servers),
+        details,
+        remedy: remedy(&services, &servers),
+        ..incident
+    })
 }
 
 fn title(losses: &[Loss<'_>], servers: &[&Trouble]) -> String {
@@ -165,7 +130,8 @@ fn describe_effects(incident: &Incident, losses: &[Loss<'_>]) -> Vec<String> {
     let [are_down, are_degraded] =
         [&incident.services_down, &incident.services_degraded].map(BTreeSet::from_iter);
     let down = losses.iter().filter(|loss| are_down.contains(&loss.service.name));
-    let (without_primary, without_server): (Vec<_>, Vec<_>) = down.partition(|loss| loss.could_promote());
+    let (without_primary, without_server): (Vec<_>, Vec<_>) =
+        down.partition(|loss| could_promote(loss.service));
     if !without_primary.is_empty() {
         lines.push(format!("only replicas are left for {}", FirstNames(&names(&without_primary))));
     }
@@ -200,34 +166,4 @@ fn describe_effects(incident: &Incident, losses: &[Loss<'_>]) -> Vec<String> {
 
 fn names<'f>(losses: &[&Loss<'f>]) -> Vec<&'f str> {
     losses.iter().map(|loss| loss.service.name.as_str()).collect()
-}
-
-/// The most frequent text, and its count.
-fn most_frequent<'t>(texts: impl Iterator<Item = &'t str>) -> (&'t str, usize) {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    texts.for_each(|text| *counts.entry(text).or_default() += 1);
-    counts.into_iter().max_by_key(|(_, count)| *count).unwrap_or_default()
-}
-
-/// The remedy of most servers.
-fn remedy(losses: &[Loss<'_>], servers: &[&Trouble]) -> String {
-    let (remedy, _) = most_frequent(servers.iter().map(|server| server.remedy.as_str()));
-    let hosts = hosts(servers);
-    let noun = if servers.len() == 1 { "server" } else { "servers" };
-    match remedy {
-        CHECK_THE_SERVER if hosts.len() > SEPARATE_MAX => {
-            "look for what they share: a switch, a rack, a deployment; `cygnet server list --failed` lists them".to_owned()
-        }
-        CHECK_THE_SERVER => {
-            let repair = format!("start or repair the {noun} on {}", FirstNames(&locations(servers)));
-            if let Some(Loss { service, .. }) = losses.iter().find(|loss| loss.could_promote()) {
-                format!("{repair}, or promote a replica of {}, but not both", service.name)
-            } else if let Some(Loss { service, .. }) = losses.iter().find(|loss| loss.has_primary()) {
-                format!("{repair}, but only as a replica: {} is the primary of {}", service.primaries[0], service.name)
-            } else {
-                format!("{repair}; clients return automatically")
-            }
-        }
-        other => other.to_owned(),
-    }
 }

@@ -248,7 +248,7 @@ fn services_whose_requests_all_fail_are_down_and_come_first() {
             "server s11 of web-03 is down"
         ]
     );
-    assert!(found[0].details[3].ends_with("at server s2: status 500 (through lb1); also at s1"));
+    assert!(found[0].details[3].ends_with("at server s2: status 500; also at s1"));
     assert_eq!(found[0].services_down, ["web-01", "web-02"]);
     assert!(found[1].remedy.contains("drain web-00 s1"));
 }

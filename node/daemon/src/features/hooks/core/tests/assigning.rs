@@ -101,8 +101,14 @@ fn new_holder(comparison: Comparison) -> Rig {
     rig.query_for(1, Ok("lb2"));
     rig.hear_role(Role::Standby, Some(AssignmentReport::default()));
     rig.enter("v1", Role::Active);
-    rig.vips[0].ranking.peers =
-        vec![RankedPeer { node: "lb2".into(), comparison, why: None, no_path: None, has_tunnel: false }];
+    rig.vips[0].ranking.peers = vec![RankedPeer {
+        node: "lb2".into(),
+        comparison,
+        why: None,
+        no_path: None,
+        has_tunnel: false,
+        has_pending_check: false,
+    }];
     rig
 }
 

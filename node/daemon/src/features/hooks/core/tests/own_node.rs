@@ -171,7 +171,7 @@ fn retry_after_holds_back_later_events_too_and_a_failure_lasts_until_a_success()
 
 #[test]
 fn no_alert_and_no_all_clear_is_lost_when_all_services_fail_at_once() {
-    let mut rig = Rig::alone("events = ['alert', 'server-down']");
+    let mut rig = Rig::alone("events = ['no-server', 'server-down']");
     for (severity, kind) in [(Severity::Alert, "no-server"), (Severity::Info, "no-server-cleared")] {
         for subject in (0..250).map(|number| format!("service s{number}")) {
             rig.record(severity, &subject, kind);
