@@ -97,6 +97,8 @@ struct Ring {
     census: Census,
     damping: Damping,
     /// Called once, at the next event that the nodes share.
+    shared_waker: Option<Box<dyn FnOnce() + Send>>,
+    /// Called once, at the next event.
     waker: Option<Box<dyn FnOnce() + Send>>,
 }
 
@@ -115,7 +117,10 @@ impl Ring {
                 self.census.remove(&evicted.kind);
             }
         }
-        if let Some(wake) = self.waker.take_if(|_| event.is_shared()) {
+        if let Some(wake) = self.shared_waker.take_if(|_| event.is_shared()) {
+            wake();
+        }
+        if let Some(wake) = self.waker.take() {
             wake();
         }
         self.census.add(&event.kind);
@@ -202,6 +207,11 @@ impl EventLog {
 
     /// Calls `wake` at the next event that the nodes share, instead of an earlier one. It must neither block nor use this log.
     pub fn on_next_shared(&self, wake: impl FnOnce() + Send + 'static) {
+        self.ring.lock().shared_waker = Some(Box::new(wake));
+    }
+
+    /// As [`EventLog::on_next_shared`], for any event.
+    pub fn on_next(&self, wake: impl FnOnce() + Send + 'static) {
         self.ring.lock().waker = Some(Box::new(wake));
     }
 

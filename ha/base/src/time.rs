@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+/// Periodic work begins at multiples of this time, so that a thread wakes once for all of it.
+pub const BEAT: Duration = Duration::from_millis(500);
+
 /// Nanoseconds since an origin that the driver chooses (its start; the first packet of a capture; zero in the
 /// simulator). Monotonic. 64 bits last 584 years.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -24,6 +27,26 @@ impl Time {
     #[must_use]
     pub fn ms(self) -> u64 {
         self.0 / 1_000_000
+    }
+
+    /// The last multiple of `step` that is not later than this time.
+    #[must_use]
+    pub fn round_down(self, step: Duration) -> Self {
+        let step = (Self::ZERO + step).0;
+        Self(self.0 - self.0.checked_rem(step).unwrap_or(0))
+    }
+
+    /// The first multiple of `step` that is not earlier than this time.
+    #[must_use]
+    pub fn round_up(self, step: Duration) -> Self {
+        let before = self.round_down(step);
+        if before == self { self } else { before + step }
+    }
+
+    /// When work that runs now is due again: at the last [`BEAT`] within its `period`. A shorter period is its own beat.
+    #[must_use]
+    pub fn beat_within(self, period: Duration) -> Self {
+        (self + period).round_down(period.min(BEAT))
     }
 }
 
@@ -59,5 +82,15 @@ mod tests {
         assert_eq!(Time(u64::MAX) + Duration::from_secs(1), Time(u64::MAX));
         assert_eq!(Time(5).since(Time(9)), Duration::ZERO);
         assert_eq!(Time(9).since(Time(5)), Duration::from_nanos(4));
+    }
+
+    #[test]
+    fn periodic_work_meets_at_the_beats_and_is_never_late() {
+        let due = |now, period| {
+            (Time::ZERO + Duration::from_millis(now)).beat_within(Duration::from_millis(period)).ms()
+        };
+        assert_eq!([due(1003, 2000), due(2499, 1000), due(2500, 500), due(2751, 250)], [3000; 4]);
+        assert_eq!(due(2999, 500), 3000);
+        assert_eq!(due(7, 0), 7);
     }
 }

@@ -60,7 +60,7 @@ impl Ruleset {
         let known = self.generation.take();
         let kernel = Kernel::connect(Table { name: "", mark: "" })?;
         let current = Some(generation(&kernel)?);
-        self.has_legacy = has_legacy_tables();
+        self.refresh_legacy();
         if current == known {
             self.generation = known;
             return Ok(());
@@ -75,6 +75,11 @@ impl Ruleset {
         })?;
         (self.generation, self.tests) = (current, tests);
         Ok(())
+    }
+
+    /// Updates only [`Ruleset::has_legacy`].
+    pub fn refresh_legacy(&mut self) {
+        self.has_legacy = has_legacy_tables();
     }
 
     /// Whether there are rules that cannot be read.
