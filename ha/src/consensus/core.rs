@@ -11,6 +11,7 @@ pub(super) mod lineage;
 mod members;
 pub(super) mod reads;
 mod recover;
+mod rest;
 #[cfg(test)]
 mod tests;
 mod types;

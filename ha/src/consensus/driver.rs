@@ -15,7 +15,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Instant;
 
 use cygnet_base::time::Time;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use self::secrets::Secrets;
 
@@ -205,7 +205,11 @@ impl Driver {
             let view = self.node.view(now);
             self.shared.last.store(view.last, Ordering::Relaxed);
             let leader = view.leader;
+            let has_stopped = view.stopped.is_some() && self.shared.view.load().stopped.is_none();
             self.shared.view.store(view);
+            if has_stopped {
+                self.shared.send_news();
+            }
             self.shared.leader.send_if_modified(|known| std::mem::replace(known, leader) != leader);
         }
         for Response { to, result } in self.effects.answers.drain(..) {
@@ -310,7 +314,10 @@ fn publish(shared: &Shared, state: &State) {
         newest_ticket_key: state.tickets().newest(),
     };
     shared.published.store(Arc::new(published));
-    shared
-        .acme
-        .send_if_modified(|known| !Arc::ptr_eq(&std::mem::replace(known, Arc::clone(state.acme())), known));
+    send_if_replaced(&shared.acme, state.acme());
+    send_if_replaced(&shared.chronicle, state.chronicle());
+}
+
+fn send_if_replaced<T>(sender: &watch::Sender<Arc<T>>, new: &Arc<T>) {
+    sender.send_if_modified(|known| !Arc::ptr_eq(&std::mem::replace(known, Arc::clone(new)), new));
 }

@@ -236,7 +236,10 @@ impl Handle {
 
     /// Sets whether this node holds a virtual address. If so, it tries to become the leader.
     pub fn set_active(&self, active: bool) {
-        self.shared.input(Input::Active(active));
+        // If the inbox is full, the next call tries again.
+        if self.shared.active.load(Ordering::Relaxed) != active && self.shared.input(Input::Active(active)) {
+            self.shared.active.store(active, Ordering::Relaxed);
+        }
     }
 
     /// The leader. A learner, or a node that fetches the log, may have no election timer, and would keep a dead one.
@@ -420,14 +423,20 @@ impl Handle {
         self.shared.published.load().members.tokens().to_vec()
     }
 
-    /// Sets the report that this node sends to its peers, replacing the previous one. False if it is longer than 16
-    /// KiB.
+    /// Sets the report that this node sends to its peers, replacing the previous one. A change is sent at once, and a
+    /// repetition with the next frame. False if it is longer than 16 KiB.
     pub fn publish_report(&self, bytes: Vec<u8>) -> bool {
-        let fits = bytes.len() <= REPORT_MAX;
-        if fits {
-            *self.shared.own_report.lock() = Some((bytes, Instant::now()));
+        if bytes.len() > REPORT_MAX {
+            return false;
         }
-        fits
+        let mut report = self.shared.own_report.lock();
+        let has_changed = report.as_ref().is_none_or(|(last, _)| *last != bytes);
+        *report = Some((bytes, Instant::now()));
+        drop(report);
+        if has_changed {
+            self.shared.send_news();
+        }
+        true
     }
 
     /// The last report of each peer that sent one: id, bytes, age in ms (transit not counted).
@@ -451,6 +460,13 @@ impl Handle {
             // Tries every peer, also after a failure.
             None => self.shared.peers().keys().filter(|id| !send(id)).count() == 0,
         }
+    }
+
+    /// The runtime of the connections, on which a task gets their messages without waking another thread. `None` after
+    /// the stop.
+    #[must_use]
+    pub fn link_runtime(&self) -> Option<runtime::Handle> {
+        self.running.lock().as_ref().map(|running| running.runtime.clone())
     }
 
     /// Takes the receiver of the peers' election messages, each with its sender. `None` after the first call.

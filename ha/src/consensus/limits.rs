@@ -5,15 +5,19 @@ use std::time::Duration;
 /// Raft's unit of time.
 pub const TICK: Duration = Duration::from_millis(50);
 
-/// The only member of a cluster ticks for this long after an input, which covers its delayed batches and writes. Then it
-/// wakes only for its maintenance.
+/// A node wakes for each tick for this long after some work, which covers its delayed batches and writes. Then it rests:
+/// it wakes only for heartbeats, and the only member of a cluster only for its maintenance.
 pub const AWAKE_FOR: Duration = Duration::from_secs(2);
 
-/// A leader sends a heartbeat of some 20 bytes every 100 ms.
+/// A leader sends a heartbeat of some 20 bytes every 100 ms, and at rest every 200 ms.
 pub const HEARTBEAT_TICKS: usize = 2;
 
-/// A follower starts an election after 500 to 1,000 ms (random) without a heartbeat, so five may be lost. Traffic and
-/// virtual addresses do not wait for this.
+/// After this many ticks without a heartbeat, a follower at rest wakes for each tick again. Far enough below
+/// [`ELECTION_TICKS`] that the ticks which it makes up for after a pause of its own start no election.
+pub const OVERDUE_TICKS: usize = 3 * HEARTBEAT_TICKS;
+
+/// A follower starts an election after 500 to 1,000 ms (random) without a heartbeat. Traffic and virtual addresses do
+/// not wait for this.
 pub const ELECTION_TICKS: usize = 10;
 
 /// By this time, each follower of a silent leader has begun to campaign.

@@ -11,14 +11,14 @@ use std::time::{Duration, Instant};
 use cygnet_base::authority::Who;
 use cygnet_base::events::Severity;
 use socket2::SockRef;
-use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, BufWriter};
 use tokio::net::TcpSocket;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::frame::{Frame, Hello, decode_header};
 use super::limits::{
-    HANDSHAKE_TIMEOUT, PING_EVERY, READ_IDLE_TIMEOUT, RECONNECT_FIRST, RECONNECT_MAX, REPORT_EVERY,
+    HANDSHAKE_TIMEOUT, PING_EVERY, READ_IDLE_TIMEOUT, RECONNECT_FIRST, RECONNECT_MAX, REPORT_EVERY, TICK,
 };
 use super::link::{Link, connect};
 use super::paths::{Backoff, HEAD_START, SILENT, source};
@@ -288,9 +288,12 @@ async fn send_queued(
     mut another: Pin<Box<impl Future<Output = PathLink>>>,
 ) -> io::Result<Option<PathLink>> {
     let epoch = link.epoch;
-    let (mut reader, mut writer) = tokio::io::split(link.bytes);
+    let (mut reader, writer) = tokio::io::split(link.bytes);
+    // A frame and the report that follows it share a packet, and so wake the peer once.
+    let mut writer = BufWriter::new(writer);
     let mut reported: Option<Instant> = None;
-    let (mut pinged, mut said_mute) = (tokio::time::Instant::now(), false);
+    let mut ping_due = tokio::time::Instant::now() + PING_EVERY;
+    let mut said_mute = false;
     let mut byte = [0u8; 1];
     loop {
         let frame = tokio::select! {
@@ -303,13 +306,17 @@ async fn send_queued(
                 let _ = timeout(HANDSHAKE_TIMEOUT, reader.read(&mut byte)).await;
                 return Ok(Some(next));
             }
-            () = tokio::time::sleep_until(pinged + PING_EVERY) => ping(shared),
+            () = tokio::time::sleep_until(ping_due) => ping(shared),
+            () = peer.has_news.notified() => ping(shared),
         };
         // Only a ping shows whether this node takes part in consensus, so no other frame postpones that news.
         if let Frame::Ping { mute } = frame {
-            (pinged, said_mute) = (tokio::time::Instant::now(), mute);
+            ping_due = ping_due.max(tokio::time::Instant::now() + PING_EVERY);
+            said_mute = mute;
         } else if said_mute == shared.inactive_reason().is_some() {
-            pinged = tokio::time::Instant::now();
+            // Heartbeats at rest have the interval of pings, and get a head start so that they replace them.
+            let head_start = if matches!(frame, Frame::Raft(_)) { TICK } else { Duration::ZERO };
+            ping_due = ping_due.max(tokio::time::Instant::now() + PING_EVERY + head_start);
         }
         if shared.epoch_number() != epoch {
             return Err(io::Error::other("this node lives in another epoch now"));
@@ -323,9 +330,12 @@ async fn send_queued(
             shared.input_reliably(|| Input::SnapshotSent { peer: peer.member.id, sent }).await;
         }
         written?;
-        if let Some(report) = report_due(shared, &mut reported) {
+        let report = report_due(shared, &mut reported);
+        if let Some(report) = &report {
             writer.write_all(&report.encode()).await?;
-            writer.flush().await?;
+        }
+        writer.flush().await?;
+        if report.is_some() {
             peer.report_sent.send_replace(reported);
         }
     }
@@ -358,8 +368,7 @@ async fn write(shared: &Shared, writer: &mut (impl AsyncWrite + Unpin), frame: &
         record(shared, Severity::Alert, "a message was too long to be sent".to_owned(), &error.to_string());
         return Ok(false);
     }
-    writer.write_all(&bytes).await?;
-    writer.flush().await.map(|()| true)
+    writer.write_all(&bytes).await.map(|()| true)
 }
 
 /// Our report, if it is new or was not sent for a while.

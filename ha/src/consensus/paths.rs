@@ -14,9 +14,9 @@ use tokio::sync::Notify;
 use super::frame::Hello;
 use super::shared::Member;
 
-/// With several paths, a connection ends if data is unacknowledged for this long: five pings. TCP retransmits twice
-/// before.
-pub(super) const SILENT: Duration = Duration::from_secs(1);
+/// With several paths, a connection ends if data is unacknowledged for this long: about a second after its path has
+/// failed, since the next frame is sent within 200 ms. TCP retransmits twice before.
+pub(super) const SILENT: Duration = Duration::from_millis(900);
 
 /// The head start of each address over the next: many times a handshake on a LAN.
 pub(super) const HEAD_START: Duration = Duration::from_millis(150);

@@ -139,6 +139,8 @@ pub(super) struct Peer {
     pub(super) report: Mutex<Option<Report>>,
     /// When this node's report was read that was last written to the peer.
     pub(super) report_sent: watch::Sender<Option<Instant>>,
+    /// See [`Shared::send_news`].
+    pub(super) has_news: Notify,
     /// Why the last attempt to connect was refused, by either side.
     refusal: Mutex<Option<String>>,
     dialed: Mutex<Dialed>,
@@ -229,6 +231,10 @@ pub(super) struct Shared {
     pub(super) leader: watch::Sender<Option<u64>>,
     pub(super) published: ArcSwap<Published>,
     pub(super) acme: watch::Sender<Arc<AcmeRecords>>,
+    /// The event history in `published`, for tasks that wait.
+    pub(super) chronicle: watch::Sender<Arc<Chronicle>>,
+    /// The last [`node::Input::Active`] that the raft thread has got.
+    pub(super) active: AtomicBool,
     offered: Mutex<OfferedRecords>,
     pub(super) soft_signalled: AtomicBool,
     /// A service on this node terminates TLS.
@@ -277,6 +283,8 @@ impl Shared {
             published: ArcSwap::default(),
             leader: watch::Sender::default(),
             acme: watch::Sender::default(),
+            chronicle: watch::Sender::default(),
+            active: AtomicBool::new(false),
             offered: Mutex::new(OfferedRecords::default()),
             soft_signalled: AtomicBool::new(false),
             tickets_wanted: AtomicBool::new(false),
@@ -440,6 +448,11 @@ impl Shared {
         self.peers.load().get(&peer).is_some_and(|peer| peer.outbox.push(frame))
     }
 
+    /// Sends each peer a ping and this node's report now, instead of with the next frame.
+    pub(super) fn send_news(&self) {
+        self.peers.load().values().for_each(|peer| peer.has_news.notify_one());
+    }
+
     pub(super) fn own(&self) -> Option<Member> {
         let own = |members: &[Member]| members.iter().find(|member| member.id == self.settings.id).cloned();
         own(&self.members()).or_else(|| own(&self.settings.members))
@@ -571,6 +584,7 @@ impl Peer {
             last: AtomicU64::new(0),
             report: Mutex::new(None),
             report_sent: watch::Sender::new(None),
+            has_news: Notify::new(),
             refusal: Mutex::new(None),
             dialed: Mutex::new(Dialed::Failed),
         }

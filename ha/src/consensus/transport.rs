@@ -116,8 +116,9 @@ async fn serve(shared: &Arc<Shared>, stream: TcpStream, from: SocketAddr) -> io:
     peer.mute.store(false, Ordering::Relaxed);
     shared.mark_seen(&peer);
     shared.input_reliably(|| Input::Connected { peer: hello.node, last: hello.last }).await;
+    let mut stream: Box<dyn Bytes> = Box::new(tokio::io::BufReader::new(link.bytes));
     loop {
-        let frame = read_frame(&mut link.bytes, decode_header, READ_IDLE_TIMEOUT).await?;
+        let frame = read_frame(&mut stream, decode_header, READ_IDLE_TIMEOUT).await?;
         if shared.epoch_number() != epoch.number {
             return Err(io::Error::other("this node lives in another epoch now"));
         }

@@ -128,7 +128,7 @@ impl<S: LogStore> Core<S> {
         self.node.raft.set_priority(priority);
     }
 
-    fn is_witness(&self, id: u64) -> bool {
+    pub(super) fn is_witness(&self, id: u64) -> bool {
         let listed = self.state.members().get(id).map(|member| member.witness);
         listed.unwrap_or_else(|| self.settings.witnesses.contains(&id))
     }

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use tokio::sync::watch;
+
 use super::Handle;
 use crate::consensus::limits::{EVENTS_FLUSH_TIMEOUT, TICK};
 use crate::state::{Chronicle, Remembered};
@@ -18,6 +20,12 @@ impl Handle {
     #[must_use]
     pub fn chronicle(&self) -> Arc<Chronicle> {
         Arc::clone(&self.shared.published.load().chronicle)
+    }
+
+    /// Notifies when [`Handle::chronicle`] changes.
+    #[must_use]
+    pub fn chronicle_changes(&self) -> watch::Receiver<Arc<Chronicle>> {
+        self.shared.chronicle.subscribe()
     }
 
     /// The number of this process's events that are not in the shared history yet.

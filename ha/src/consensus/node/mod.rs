@@ -171,12 +171,35 @@ impl<S: LogStore, R> Node<S, R> {
         if is_alone && self.next_tick > self.awake_until {
             self.next_tick.max(self.maintain_not_before)
         } else {
-            self.next_tick
+            self.next_tick + TICK * self.idle_ticks() as u32
         }
+    }
+
+    /// The number of coming ticks that need no turn.
+    fn idle_ticks(&self) -> usize {
+        let is_at_rest = self.next_tick > self.awake_until
+            && self.waiting() == (0, 0)
+            && self.reads.len() == 0
+            && self.countdown.at(self.next_tick.ms()).is_none();
+        self.core.as_ref().filter(|_| is_at_rest).map_or(0, Core::idle_ticks)
+    }
+
+    /// Counts the ticks that the node has slept through.
+    fn skip_idle_ticks(&mut self, now: Time) -> Result<(), CoreError> {
+        while self.next_tick <= now && self.idle_ticks() > 0 {
+            self.next_tick = self.next_tick + TICK;
+            if let Some(core) = &mut self.core {
+                core.skip_tick()?;
+            }
+        }
+        Ok(())
     }
 
     /// Handles an input. Its results are in the effects of the next turn.
     pub fn take(&mut self, input: Input<R>, now: Time) {
+        // Those ticks came before the input. After a heartbeat they would count as the leader's silence.
+        let skipped = self.skip_idle_ticks(now);
+        self.unless_failed(skipped);
         if input.is_work() {
             self.awake_until = now + AWAKE_FOR;
         }
@@ -240,6 +263,7 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     fn tick(&mut self, now: Time) -> Result<(), CoreError> {
+        self.skip_idle_ticks(now)?;
         if let Some(core) = self.core.as_mut().filter(|_| now.since(self.next_tick) >= ELECTION_TIME_MAX) {
             core.resign_after_pause();
         }

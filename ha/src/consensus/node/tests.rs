@@ -1,5 +1,7 @@
 //! A node by hand: no thread, no connections, no disk.
 
+mod rest;
+
 use std::time::Duration;
 
 use cygnet_base::events::Event;
@@ -226,7 +228,7 @@ fn events_missing_from_a_new_epoch_are_proposed_again() {
 }
 
 #[test]
-fn only_a_sole_member_without_work_skips_ticks() {
+fn a_sole_member_without_work_skips_ticks_and_a_node_without_a_leader_none() {
     let turns_in_a_minute = |bench: &mut Bench| {
         let (end, mut turns) = (bench.now + Duration::from_secs(60), 0);
         while bench.now < end {

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use cygnet_base::events::{Event, Severity};
-use raft::eraftpb::Message;
+use raft::eraftpb::{Message, MessageType};
 
 use crate::consensus::core::AppliedEntry;
 use crate::consensus::frame::Frame;
@@ -192,6 +192,11 @@ impl<R> Input<R> {
         match self {
             Self::Active(_) | Self::Busy(_) => false,
             Self::Events(events) => !events.is_empty(),
+            Self::Raft { message, .. } => {
+                let heartbeats = [MessageType::MsgHeartbeat as i32, MessageType::MsgHeartbeatResponse as i32];
+                // One with a context confirms a read.
+                !heartbeats.contains(&message.msg_type) || !message.context.is_empty()
+            }
             _ => true,
         }
     }
