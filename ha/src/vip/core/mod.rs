@@ -67,9 +67,9 @@ use super::takeover::Blocker;
 use super::view::{MovedView, VipView};
 use crate::spread::SpreadView;
 
-/// Maximum time between two updates, because the peers' status messages expire without any input.
-const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
-/// The same on a node without a virtual router, where those messages decide nothing.
+/// Maximum time between two updates. Some delays, such as the expiry of a peer's status, have no timer of their own.
+pub(crate) const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
+/// The same on a node without a virtual router, where nothing depends on them.
 const IDLE_UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// All virtual routers of one process.
@@ -105,7 +105,8 @@ impl VipCore {
     /// Handles an input. Returns the orders to execute, in order.
     pub fn input(&mut self, now: Time, input: Input) -> Vec<Order> {
         let length = now.since(self.last_update);
-        if length > self.update_interval() + STATUS_INTERVAL {
+        // The first comparison spares nearly all inputs a look at each router.
+        if length > STATUS_INTERVAL && now > self.next_update() + STATUS_INTERVAL {
             self.node.last_stall = Stall { end: now, length };
         }
         let node = &mut self.node;
@@ -280,16 +281,32 @@ impl VipCore {
         let is_silent = self.has_predecessor() || self.is_releasing() && self.spreads.is_empty();
         let status = self.status.poll_timeout().filter(|_| !is_silent);
         let routers = self.routers.iter().filter_map(VirtualRouter::poll_timeout);
-        routers.chain(moves).chain(status).fold(self.last_update + self.update_interval(), Ord::min)
+        let probe = self.routers.iter().filter_map(VirtualRouter::probe_due).min();
+        let probe = probe.map(|due| due.max(self.next_probe));
+        routers.chain(moves).chain(status).chain(probe).fold(self.next_update(), Ord::min)
     }
 
-    /// The longest time between two [`Input::Time`].
-    pub(crate) fn update_interval(&self) -> Duration {
+    /// When [`Input::Time`] is wanted if no timer is due before.
+    fn next_update(&self) -> Time {
         if self.routers.is_empty() && self.spreads.is_empty() {
-            IDLE_UPDATE_INTERVAL
+            self.last_update + IDLE_UPDATE_INTERVAL
+        } else if self.is_at_rest(self.last_update) {
+            // Together with the next status.
+            self.last_update.beat_within(STATUS_INTERVAL)
         } else {
-            UPDATE_INTERVAL
+            self.last_update + UPDATE_INTERVAL
         }
+    }
+
+    /// Whether no delay without a timer can end within [`STATUS_INTERVAL`], unless an input starts one.
+    fn is_at_rest(&self, now: Time) -> bool {
+        self.stop.is_none()
+            && self.spreads.is_empty()
+            && self.node.planned_moves.is_empty()
+            && !self.has_predecessor()
+            && !self.node.upgrade.is_under_way()
+            && self.node.peers.are_on_time(now)
+            && self.routers.iter().all(|router| router.is_at_rest(now))
     }
 
     /// The interval at which the driver must poll while it waits for input: see [`VipCore::kept_waiting`].

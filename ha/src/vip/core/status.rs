@@ -87,7 +87,8 @@ impl StatusSender {
             spreads.send(now, &mut numbered.spread, node);
             node.send_message(None, PeerMessage::status(numbered));
             self.last = status;
-            self.due = now + if spreads.is_empty() { STATUS_INTERVAL } else { REPORT_INTERVAL };
+            self.due =
+                if spreads.is_empty() { now.beat_within(STATUS_INTERVAL) } else { now + REPORT_INTERVAL };
         }
     }
 }

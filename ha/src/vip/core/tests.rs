@@ -1,6 +1,7 @@
 //! The order of address, announcement and advertisement, however long the kernel takes.
 
 mod assignment;
+mod rest;
 mod takeover;
 mod upgrade;
 

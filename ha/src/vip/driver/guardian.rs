@@ -116,7 +116,9 @@ impl Guardian {
     fn send_lease(&mut self, now: Time, lease: Duration) {
         let Some(guard) = &mut self.guard else { return };
         self.broken |= guard.lease(lease).is_err();
-        (self.lease, self.next_lease, self.told) = (lease, now + lease / LEASE_RENEWALS, now);
+        self.lease = lease;
+        self.next_lease = now.beat_within(lease / LEASE_RENEWALS);
+        self.told = now;
     }
 
     /// The addresses outlast the lease, so that the guard decides about a frozen process. If the thread cannot be started,
@@ -151,7 +153,7 @@ impl Guardian {
         if self.next_check > now {
             return;
         }
-        self.next_check = now + CHECK;
+        self.next_check = now.beat_within(CHECK);
         if guard.alive() && !self.broken {
             return;
         }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cygnet_base::time::Time;
 use cygnet_base::vip::VipSettings;
@@ -14,9 +15,13 @@ use super::context::Context;
 use super::routing::Routing;
 use super::spreading::Spreading;
 use super::steering::Steering;
+use crate::vip::core::UPDATE_INTERVAL;
 use crate::vip::router::VirtualRouter;
 use crate::vip::shared::RouterId;
 use crate::vip::view::VipView;
+
+/// The pause between two publications without a change, for each router. It bounds the cost of frequent adverts.
+const PAUSE_PER_ROUTER: Duration = Duration::from_millis(1);
 
 /// The parts of the driver that contribute to a view.
 pub(super) struct ViewSources<'a> {
@@ -28,6 +33,8 @@ pub(super) struct ViewSources<'a> {
 
 pub(super) struct Publisher {
     published: Time,
+    /// The end of the pause, if a publication waits for it.
+    postponed_until: Option<Time>,
     has_changed: bool,
     /// Each router's nf_tables chains, as last known.
     chains: BTreeMap<RouterId, Vec<String>>,
@@ -38,6 +45,7 @@ impl Publisher {
     pub(super) fn new() -> Self {
         Self {
             published: Time::ZERO,
+            postponed_until: None,
             has_changed: true,
             chains: BTreeMap::new(),
             advertised: SeenAddresses::default(),
@@ -49,11 +57,15 @@ impl Publisher {
         self.published
     }
 
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
+        self.postponed_until
+    }
+
     pub(super) fn mark_changed(&mut self) {
         self.has_changed = true;
     }
 
-    /// Publishes at once after a change, otherwise periodically. Ages and counters wake no task.
+    /// Publishes at once after a change, otherwise after a short pause. Ages and counters wake no task.
     pub(super) fn publish(
         &mut self,
         now: Time,
@@ -62,7 +74,9 @@ impl Publisher {
         context: &mut Context,
     ) {
         self.has_changed |= context.core.has_changed();
-        if !self.has_changed && now.since(self.published) < context.core.update_interval() {
+        let pause = UPDATE_INTERVAL.min(PAUSE_PER_ROUTER * context.core.routers().len() as u32);
+        self.postponed_until = Some(self.published + pause).filter(|end| !self.has_changed && now < *end);
+        if self.postponed_until.is_some() {
             return;
         }
         let has_changed = std::mem::take(&mut self.has_changed);

@@ -97,6 +97,11 @@ impl Routing {
         self.is_stale = true;
     }
 
+    /// Whether a requested comparison has not begun yet.
+    pub(super) fn is_stale(&self) -> bool {
+        self.is_stale
+    }
+
     /// The state of a router's routes at the last comparison.
     pub(super) fn views(&self, router: RouterId) -> Vec<RouteView> {
         self.views.get(&router).cloned().unwrap_or_default()

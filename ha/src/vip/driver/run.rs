@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use cygnet_base::clock::utc;
 use cygnet_base::events::Fault;
 use cygnet_base::time::Time;
+use cygnet_netlink::process::alarm::Alarm;
 use cygnet_netlink::process::scheduling::Urgency;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use super::addresses::Addresses;
 use super::adverts::Adverts;
@@ -30,9 +31,11 @@ use super::rehearsal::Rehearsals;
 use super::resignation::Resignations;
 use super::routing::Routing;
 use super::spreading::{Heartbeats, Spreading};
-use super::steering::Steering;
+use super::steering::{Steering, watch_ruleset};
 use super::{conflicts, leftovers, support};
-use crate::vip::core::{Input, MoveReply, Order, RouterId, SavedMove, VipCore, VirtualRouter};
+use crate::vip::core::{
+    Input, MoveReply, Order, RouterId, SavedMove, UPDATE_INTERVAL, VipCore, VirtualRouter,
+};
 use crate::vip::peers::message::PeerMessage;
 
 const NO_SNAPSHOT: Fault = Fault::alert(
@@ -51,6 +54,9 @@ const RECEIVE_BURST: usize = 256;
 /// readable, one in which they are read.
 const YIELDS: usize = 2;
 
+/// The thread wakes at multiples of this time, so that the timers of many routers share a pass.
+const RESOLUTION: Duration = Duration::from_millis(1);
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Running,
@@ -64,6 +70,8 @@ pub(super) struct Driver {
     channels: ThreadChannels,
     frames: mpsc::Receiver<Frame>,
     kernel_updates: mpsc::Receiver<KernelUpdate>,
+    ruleset_changes: Arc<Notify>,
+    alarm: Alarm,
     /// Lists of connections, and the results of rehearsals.
     task_results: mpsc::Receiver<Input>,
     /// The reply channels of pending planned moves, by ticket.
@@ -111,6 +119,8 @@ impl Driver {
             channels,
             frames,
             kernel_updates,
+            ruleset_changes: watch_ruleset(kernel_thread),
+            alarm: Alarm::new()?,
             task_results,
             replies: BTreeMap::new(),
             adverts: Adverts::default(),
@@ -181,8 +191,7 @@ impl Driver {
         // Normally another router's advert wakes the thread earlier.
         let next_poll = self.context.core.poll_interval().map(|interval| self.context.now() + interval);
         let planned = next_poll.into_iter().fold(self.deadline(), Ord::min);
-        let wake_up = self.pacing.wake_up(planned);
-        let deadline = tokio::time::Instant::from_std(self.context.origin + Duration::from_nanos(wake_up.0));
+        let wake_up = self.pacing.wake_up(planned).round_up(RESOLUTION);
         let is_running = phase == Phase::Running;
         tokio::select! {
             biased;
@@ -216,7 +225,9 @@ impl Driver {
                 Ok(()) => self.set_peers(),
                 Err(_) => return ControlFlow::Break(()),
             },
+            Ok(()) = self.channels.fitness.changed() => self.set_fitness(),
             Some(update) = self.kernel_updates.recv() => self.on_kernel_update(update),
+            () = self.ruleset_changes.notified() => self.steering.on_ruleset_changed(),
             Some(notice_hash) = self.peer_link.deaths.recv() => self.input(Input::DeathNotice(notice_hash)),
             Some((from, message)) = self.channels.messages.recv() => self.on_message(from, &message),
             Some(request) = self.channels.requests.recv() => self.on_request(request),
@@ -226,7 +237,7 @@ impl Driver {
                 self.on_frame(&frame);
             }
             Some(heartbeat) = self.heartbeats.next() => self.input(heartbeat),
-            () = tokio::time::sleep_until(deadline) => {}
+            () = self.alarm.until(self.context.origin + wake_up.since(Time::ZERO)) => {}
         }
         let now = self.context.now();
         self.context.interfaces.on_wake_up(now, planned);
@@ -383,6 +394,11 @@ impl Driver {
         self.input(Input::Ready(readiness));
     }
 
+    fn set_fitness(&mut self) {
+        let fitness = self.channels.fitness.borrow_and_update().clone();
+        self.input(Input::Fitness(fitness));
+    }
+
     fn set_peers(&mut self) {
         if self.context.core.has_predecessor() {
             // The predecessor process still represents the node.
@@ -506,7 +522,9 @@ impl Driver {
             interfaces.poll_timeout(),
             guardian.poll_timeout(),
             socket_change,
-            Some(published + core.update_interval()),
+            self.steering.poll_timeout(),
+            self.routing.is_stale().then_some(published + UPDATE_INTERVAL),
+            self.publisher.poll_timeout(),
         ];
         timers.into_iter().flatten().fold(core.poll_timeout(), Ord::min)
     }
@@ -526,9 +544,9 @@ impl Driver {
             }
             now = self.context.now();
         }
+        // No decision is made with an outdated record, whichever event came first.
         if self.channels.fitness.has_changed().unwrap_or(false) {
-            let fitness = self.channels.fitness.borrow_and_update().clone();
-            self.input(Input::Fitness(fitness));
+            self.set_fitness();
         }
         if self.peer_link.clock.set(now, utc()).is_some() {
             self.input(Input::ClockSet);
@@ -541,7 +559,6 @@ impl Driver {
             self.routing.poll(self.addresses.macs(), &mut self.context);
         }
         self.poll_guard();
-        // With the core's time, so that both are due together and need one wake-up.
         self.publish(now);
     }
 

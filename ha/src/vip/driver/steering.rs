@@ -9,15 +9,19 @@ mod worker;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::pending;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::events::{Fault, Severity};
 use cygnet_base::time::Time;
+use cygnet_netlink::netfilter::forward::RulesetChanges;
 use cygnet_netlink::netfilter::steer::Neighbour;
 use cygnet_netlink::netfilter::tunnel::{MOVES, Member, TunnelProbe};
 use cygnet_netlink::network::kernel::LOOPBACK;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use job::{Job, Table};
 use worker::{RuleResult, RuleWorker};
@@ -42,9 +46,27 @@ const NO_TUNNEL: Fault = Fault::warning(
     "until it is, a move resets its connections",
 );
 
-/// Interval between checks that our rules exist; each takes some microseconds. Without the rules, two nodes reply for
-/// one address.
+/// The least interval between checks that our rules exist, which follow each change of the host's ruleset and take some
+/// microseconds. Without the rules, two nodes reply for one address.
 const RULE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The longest interval, in case a change went unnoticed.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Starts a task that notifies of changes of the host's ruleset.
+pub(super) fn watch_ruleset(kernel_thread: &Handle) -> Arc<Notify> {
+    let has_changed = Arc::new(Notify::new());
+    let notifier = Arc::clone(&has_changed);
+    kernel_thread.spawn(async move {
+        // A node without CAP_NET_ADMIN has no rules.
+        let Ok(mut changes) = RulesetChanges::open() else { return };
+        while changes.changed().await.is_ok() {
+            notifier.notify_one();
+            sleep(RULE_CHECK_INTERVAL).await;
+        }
+    });
+    has_changed
+}
 
 /// The driver's state for the moves of all virtual routers.
 pub(super) struct Steering {
@@ -275,6 +297,17 @@ impl Steering {
         }
     }
 
+    /// Has the next [`Steering::poll`] check that our rules exist.
+    pub(super) fn on_ruleset_changed(&mut self) {
+        self.next_check = Time::ZERO;
+    }
+
+    /// When [`Steering::poll`] has work. A running job puts it off until its end.
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
+        let due = self.tunnel_due.into_iter().fold(self.next_check, Ord::min);
+        matches!(self.table, Table::Open(_)).then_some(due)
+    }
+
     /// Starts the periodic jobs that are due.
     pub(super) fn poll(&mut self, context: &mut Context) {
         self.mirror_responses(context);
@@ -306,8 +339,10 @@ impl Steering {
             return;
         }
         self.next_check = now + RULE_CHECK_INTERVAL;
-        if !steer.is_complete().unwrap_or(true) {
-            self.submit(Job::Restore);
+        match steer.is_complete() {
+            Ok(true) => self.next_check = now.beat_within(RESYNC_INTERVAL),
+            Ok(false) => self.submit(Job::Restore),
+            Err(error) => tracing::debug!(%error, "cannot check the rules for moves"),
         }
     }
 

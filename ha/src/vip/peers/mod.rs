@@ -346,6 +346,11 @@ impl Peers {
         self.age(now, id).is_some_and(|age| age <= STATUS_MAX_AGE)
     }
 
+    /// Whether no peer has missed its last status, so that none turns stale before two more are due.
+    pub(crate) fn are_on_time(&self, now: Time) -> bool {
+        self.known.keys().all(|id| self.age(now, *id).is_some_and(|age| age <= MISSED_AFTER))
+    }
+
     /// When the last status arrived from each peer that has this virtual router.
     pub fn last_heard<'p>(&'p self, vip: &'p str) -> impl Iterator<Item = Time> + 'p {
         let statuses = self.known.values().filter_map(|known| known.heard.as_ref());

@@ -88,6 +88,11 @@ impl Damper {
             .is_some_and(|since| !has_clients || self.is_confirmed || now.since(since) >= WORSE_FOR)
     }
 
+    /// Whether none of its delays is running.
+    pub(crate) fn is_at_rest(&self) -> bool {
+        self.falling_since.is_none() && self.rising_since.is_none() && self.worse_since.is_none()
+    }
+
     /// Call it on every change, and periodically.
     pub fn update(&mut self, now: Time, ranking: &Ranking, holds: bool, contact: Contact) {
         self.worse_since = ranking.better().next().map(|_| self.worse_since.unwrap_or(now));

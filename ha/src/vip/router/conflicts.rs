@@ -62,10 +62,14 @@ impl Probes {
         self.suspects().next().is_some()
     }
 
+    fn due(&self) -> Time {
+        let interval = if self.has_suspect() { RECHECK_INTERVAL } else { PROBE_INTERVAL };
+        self.last.map_or(Time::ZERO, |last| last + interval)
+    }
+
     /// The rank of the next probe if it is due; the lowest goes first.
     fn urgency(&self, now: Time) -> Option<Urgency> {
-        let interval = if self.has_suspect() { RECHECK_INTERVAL } else { PROBE_INTERVAL };
-        self.last.is_none_or(|last| now.since(last) >= interval).then(|| (!self.has_suspect(), self.last))
+        (self.due() <= now).then(|| (!self.has_suspect(), self.last))
     }
 
     /// Records a probe. True if a machine has ceased to claim the address.
@@ -108,6 +112,11 @@ impl Conflicts {
         for address in probed {
             self.0.entry(*address).or_default();
         }
+    }
+
+    /// When the next probe is due.
+    pub(super) fn due(&self) -> Option<Time> {
+        self.0.values().map(Probes::due).min()
     }
 
     /// The most urgent of the probes that are due.

@@ -57,9 +57,9 @@ use super::election::Reason;
 use super::election::vrrp::PRIORITY_RESIGNS;
 use super::holder::{Action, Holder, Link};
 use super::moves::{self, CONTEST_MAX, KeptConnections};
-use super::peers::Peers;
 use super::peers::message::{PeerStatus, RouterStatus};
 use super::peers::move_message::WireMove;
+use super::peers::{Peers, SETTLED_AFTER};
 use super::role::Role;
 use super::shared::{Input, InterfaceState, Node, Order, RouterId, SavedMove, SpreadState, Vip};
 use super::takeover::{Blocker, TakeoverView};
@@ -597,6 +597,37 @@ impl VirtualRouter {
             self.actions.poll_timeout(),
         ];
         deadlines.into_iter().flatten().min()
+    }
+
+    /// When the next probe for a conflict is due.
+    pub(crate) fn probe_due(&self) -> Option<Time> {
+        self.conflicts.due()
+    }
+
+    /// Whether all that can happen without an input has a timer: the role has lasted, the adverts are as it expects, and
+    /// no move, comparison or delay is under way.
+    pub(crate) fn is_at_rest(&self, now: Time) -> bool {
+        let advert_age = self.last_advert().map_or(Duration::MAX, |heard| now.since(heard));
+        let has_expected_adverts = match self.vip.role() {
+            Role::Active => advert_age >= SETTLED_AFTER,
+            Role::Standby => advert_age < 2 * self.settings().interval,
+            Role::Down => true,
+        };
+        let has_move = self.connections.move_ids().next().is_some()
+            || self.connections.is_contested(now)
+            || self.vip.terms.offer().is_some()
+            || self.vip.terms.former_holder().is_some()
+            || self.vip.holder.lingers();
+        now.since(self.vip.holder.since()) >= SETTLED_AFTER
+            && has_expected_adverts
+            && !has_move
+            && self.is_idle()
+            && !self.vip.is_leaving
+            && !self.vip.is_held_back()
+            && self.rank().damper.is_at_rest()
+            && !self.preferred.exists()
+            && !self.reception.is_comparing()
+            && !self.reclaim.is_needed()
     }
 
     /// The next deadline of the moves.

@@ -36,6 +36,11 @@ pub(super) struct Preferred {
 }
 
 impl Preferred {
+    /// Whether such a peer stands by.
+    pub(super) fn exists(&self) -> bool {
+        self.node.is_some()
+    }
+
     /// Whether the address is to move to `node`, which stands by and will take it after `delay`.
     pub(super) fn is_due(&mut self, now: Time, node: Option<u64>, delay: Duration) -> Option<u64> {
         let before = self.node.map(|(node, _)| node);

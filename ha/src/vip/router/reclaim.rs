@@ -64,6 +64,10 @@ impl Reclaim {
         node.may_announce() && std::mem::take(&mut self.is_needed)
     }
 
+    pub(super) fn is_needed(&self) -> bool {
+        self.is_needed
+    }
+
     pub(super) fn delays_announcement(&self) -> bool {
         self.delayed_until.is_some()
     }
