@@ -51,8 +51,9 @@ const OFFERS_PER_TURN: usize = 256;
 /// The rounds of wake-ups in one turn. A response from an HTTP/2 server takes two: its stream, then the client's session.
 const WAKEUP_ROUNDS: usize = 4;
 
-/// The tick of a worker that has no timeout to count.
-const IDLE_TICK: Duration = Duration::from_secs(1);
+/// The tick of a worker that has no timeout to count. A node wakes its workers each second to see that they run, which
+/// then replaces the tick.
+const IDLE_TICK: Duration = Duration::from_millis(1100);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
@@ -146,7 +147,6 @@ impl EventLoop {
         let mut was_woken = false;
         let has_ticked = self.local.reactor.has_ticked();
         if has_ticked {
-            local_arc::release_unused();
             self.local.timeouts.tick();
             self.local.requests.timeouts.tick();
         }
@@ -187,7 +187,8 @@ impl EventLoop {
             self.local.disk.collect(&self.local.wakeups);
             self.run_commands();
         }
-        if has_ticked {
+        let replaces_tick = was_woken && self.has_idle_tick && self.local.reactor.set_tick(IDLE_TICK).is_ok();
+        if has_ticked || replaces_tick {
             self.tick();
         }
         self.close_some();
@@ -304,6 +305,7 @@ impl EventLoop {
     }
 
     fn tick(&mut self) {
+        local_arc::release_unused();
         let plan = self.plans.current();
         self.idlers.tick(&plan, &self.local, self.stopping);
         if self.local.worker.index == 0 {
