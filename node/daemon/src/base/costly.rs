@@ -17,6 +17,11 @@ pub(crate) fn aside<T>(work: impl FnOnce() -> T) -> T {
     }
 }
 
+/// As [`aside`], for work that is seldom costly. Handing the tasks over wakes another thread.
+pub(crate) fn aside_if<T>(is_costly: bool, work: impl FnOnce() -> T) -> T {
+    if is_costly { aside(work) } else { work() }
+}
+
 /// Limits the share of a CPU that repeated work takes. It counts CPU time, so a busy machine does not delay the work.
 #[derive(Debug, Default)]
 pub(crate) struct Throttle {

@@ -2,6 +2,7 @@
 
 pub mod age;
 pub mod api;
+pub(crate) mod beat;
 pub mod costly;
 pub mod exit;
 pub mod http_client;

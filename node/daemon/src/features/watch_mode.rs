@@ -15,7 +15,7 @@ use cygnet_netlink::sockets::stream::Origin;
 use cygnet_traffic::health::probe::syn_probe;
 use futures_util::future::join_all;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::base::task;
 use crate::features::cluster::former;
@@ -45,7 +45,7 @@ async fn run(node: Arc<NodeContext>, unserved: watch::Sender<Vec<String>>) {
     let mut daemon = DaemonWatch::default();
     let mut suspects = Vec::new();
     loop {
-        sleep(INTERVAL).await;
+        node.beat.sleep(INTERVAL).await;
         let cluster = node.running.borrow().cluster.clone();
         let (view, views) = (node.view(), node.vip_views());
         let watches = cluster.vips.iter().any(|vip| vip.mode == Mode::Watch);

@@ -113,6 +113,8 @@ impl Node {
         reloads: Option<Signal>,
     ) -> JoinSet<()> {
         let mut tasks = Tasks::new(self.context.clone());
+        let node = tasks.node();
+        tasks.spawn(async move { node.beat.run().await });
         self.operations.start_tasks(&mut tasks, &self.features, network, running);
         let requests = Arc::new(PeerRequests {
             backups: self.backups.clone(),

@@ -3,6 +3,9 @@
 use std::sync::Arc;
 
 use cygnet_config::model::ClusterConfig;
+use cygnet_ha::consensus::limits::MESSAGE_QUEUE_MAX;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 use super::features::FeatureHandles;
 use super::operations::Operations;
@@ -15,7 +18,7 @@ use crate::operations::switchover::{self, SwitchoverApi as _};
 use crate::reporting::stats::Statistics;
 use crate::shared::peer::comparison::TestKind;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
-use crate::shared::{parsed, running};
+use crate::shared::{parsed, peer, running};
 
 pub(super) struct PeerRequests {
     pub(super) backups: Arc<Backups>,
@@ -28,14 +31,26 @@ impl PeerRequests {
     /// Passes the messages of other nodes to the features or to the elections.
     pub(super) async fn receive_messages(self: Arc<Self>) {
         let FeatureHandles { node, peers, .. } = &*self.features;
-        let Some(mut messages) = node.log.election_messages() else {
+        let Some((mut messages, links)) = node.log.election_messages().zip(node.log.link_runtime()) else {
             return std::future::pending().await;
         };
-        while let Some((from, message)) = messages.recv().await {
-            let is_request = peers.receive(from, &message, |request| self.clone().serve(request));
-            if let Some(vips) = node.vips.as_ref().filter(|_| !is_request) {
-                vips.receive(from, message);
+        let (for_features, mut requests) = mpsc::channel(MESSAGE_QUEUE_MAX);
+        let vips = node.vips.clone();
+        let sort = async move {
+            while let Some((from, message)) = messages.recv().await {
+                if peer::is_request_or_response(&message) {
+                    // A full queue drops the message, and its request times out.
+                    let _ = for_features.try_send((from, message));
+                } else if let Some(vips) = &vips {
+                    vips.receive(from, message);
+                }
             }
+        };
+        // On the thread of the links, so that a message of the elections neither wakes this one nor waits for it.
+        let mut sorting = JoinSet::new();
+        sorting.spawn_on(sort, &links);
+        while let Some((from, message)) = requests.recv().await {
+            peers.receive(from, &message, |request| self.clone().serve(request));
         }
     }
 

@@ -15,6 +15,7 @@ use cygnet_ha::consensus;
 use cygnet_ha::state::Bans;
 use cygnet_ha::vip::driver::{Connections, DriverSettings, SendMessage, VipHandle};
 use cygnet_netlink::guard::Guard;
+use cygnet_netlink::process::alarm::Alarm;
 use cygnet_netlink::process::{atomic_file, descriptors};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::Registry;
@@ -23,6 +24,7 @@ use cygnet_traffic::tls::{KeptCertificates, Tickets};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use crate::base::beat::Beat;
 use crate::base::process::open_files;
 use crate::features::certificates::lifecycle::CertificatesInUse;
 use crate::features::cluster::identity;
@@ -66,6 +68,7 @@ pub(super) async fn open(
     let Some(own) = config.members.iter().find(|member| member.name == config.name) else {
         bail!("{} is not among the members of the cluster", config.name);
     };
+    let alarm = Alarm::new().context("cannot create a timer")?;
     let clients = (!own.witness).then(|| Arc::new(ClientTable::default()));
     let tickets = (!own.witness).then(|| Tickets::random().map(Arc::new)).transpose()?;
     let kept: Arc<KeptCertificates> = Arc::default();
@@ -135,6 +138,7 @@ pub(super) async fn open(
         Arc::new(StateFiles::new(&config.state_dir, inherited.of::<StateFiles>().unwrap_or_default()));
     let health = Monitor::restore(config, started, &files, &inherited);
     let node = NodeContext {
+        beat: Beat::new(started, alarm),
         config: Arc::clone(config),
         started,
         events,

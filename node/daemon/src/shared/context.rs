@@ -23,6 +23,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::base::api::ApiResult;
+use crate::base::beat::Beat;
 use crate::base::task;
 use crate::shared::lifecycle::{End, Inherited, Lifecycle};
 use crate::shared::meter::Meter;
@@ -42,6 +43,8 @@ pub(crate) struct NodeContext {
     pub(crate) config: Arc<NodeConfig>,
     /// When the process started.
     pub(crate) started: Instant,
+    /// The timer of the periodic tasks.
+    pub(crate) beat: Beat,
     pub(crate) events: EventLog,
     pub(crate) files: Arc<StateFiles>,
     /// The replicated log.

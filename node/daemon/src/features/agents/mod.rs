@@ -18,7 +18,6 @@ use cygnet_traffic::plan::{Admin, Plan, ServerPlan, SourceAddress};
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::{End, Lifecycle};
@@ -167,8 +166,7 @@ pub(crate) fn start_tasks(tasks: &mut Tasks, agents: Arc<Agents>, traffic: Arc<T
 /// Runs until it is dropped.
 async fn poll(node: Arc<NodeContext>, agents: Arc<Agents>, traffic: Arc<Traffic>) {
     let mut running = node.running.clone();
-    let mut tick = interval(INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = node.beat.every(INTERVAL);
     // The workers have the plan before it is published as running.
     let has_work = |running: &Arc<Running>| {
         running.version > 0

@@ -8,7 +8,6 @@ use cygnet_base::events::Fault;
 use cygnet_traffic::access::bans::{BanList, NetworkSet};
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
-use tokio::time::sleep;
 
 use super::protected::Protected;
 use super::store::{BanStore, Known};
@@ -75,7 +74,7 @@ impl Enforcer {
             self.enforce().await;
             tokio::select! {
                 Ok(()) = commits.changed() => {}
-                () = sleep(POLL_INTERVAL) => {}
+                () = self.node.beat.sleep(POLL_INTERVAL) => {}
             }
         }
     }

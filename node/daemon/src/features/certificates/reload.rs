@@ -52,7 +52,7 @@ pub(crate) async fn watch(
         // The nodes must notice a common expiry at the same moment, or one of them seems better than the others.
         let next_expiry = expiry.next_expiry().filter(|left| *left <= pause);
         tokio::select! {
-            () = sleep(pause) => {}
+            () = node.beat.sleep(pause) => {}
             () = sleep(next_expiry.unwrap_or_default()), if next_expiry.is_some() => reviewed = None,
             true = async { running.wait_for(|it| it.version != version).await.is_ok() } => {}
             // Changes of the certificates that the cluster stores are applied at once. The sender lives as

@@ -10,7 +10,6 @@ use cygnet_base::time::{Time, milliseconds};
 use cygnet_traffic::clients::Usage;
 use cygnet_traffic::plan::{Plan, ServerPlan};
 use parking_lot::Mutex;
-use tokio::time::sleep;
 
 use super::remote_counts::{CountKey, RemoteCounts};
 use crate::shared::context::{NodeContext, PeerReport, Traffic};
@@ -133,7 +132,7 @@ pub(crate) async fn count_remote_clients(
             // The reconciler has ended, and the node is about to.
             return std::future::pending().await;
         }
-        sleep(POLL_INTERVAL).await;
+        node.beat.sleep(POLL_INTERVAL).await;
         let others = node.peer_reports();
         let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
         let mut remote = rates.remote.lock();

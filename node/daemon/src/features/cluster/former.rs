@@ -8,7 +8,6 @@ use std::time::Duration;
 use cygnet_base::vip::Mode;
 use cygnet_ha::consensus::Member;
 use cygnet_ha::vip::VipView;
-use tokio::time::sleep;
 
 use crate::shared::context::NodeContext;
 use crate::types::cluster::RemovedHolder;
@@ -32,7 +31,7 @@ pub(crate) async fn run(node: Arc<NodeContext>) {
         }
         tokio::select! {
             Ok(()) = running.changed() => {}
-            () = sleep(INTERVAL) => {}
+            () = node.beat.sleep(INTERVAL) => {}
         }
     }
 }

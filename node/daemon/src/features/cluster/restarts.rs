@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use cygnet_base::events::Fault;
 use cygnet_base::time::Time;
-use tokio::time::sleep;
 
 use crate::shared::context::NodeContext;
 use crate::shared::view::{ClusterView, Presence};
@@ -69,7 +68,7 @@ pub(super) async fn run(node: Arc<NodeContext>) {
             .update(node.now(), &view)
             .map(|name| format!("{name} has been gone {ABSENCES_MIN} times within a minute"));
         node.events.set_fault(&UNSTEADY, why);
-        sleep(if view.peers.is_empty() { STEADY_AFTER } else { INTERVAL }).await;
+        node.beat.sleep(if view.peers.is_empty() { STEADY_AFTER } else { INTERVAL }).await;
     }
 }
 

@@ -15,7 +15,6 @@ use cygnet_traffic::access::bans::BanList;
 use cygnet_traffic::plan::{DirectPlan, Plan, ServicePlan};
 use cygnet_traffic::proxy::dsr::{self, Clock, Dsr, Settings};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::{End, Lifecycle};
@@ -101,8 +100,7 @@ async fn serve(node: Arc<NodeContext>, traffic: Arc<Traffic>, state: Arc<DsrStat
         return std::future::pending().await;
     };
     let mut running = node.running.clone();
-    let mut tick = interval(POLL_INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = node.beat.every(POLL_INTERVAL);
     loop {
         let seen = Arc::clone(&views.borrow_and_update());
         reconcile(&node, &traffic, &state, &seen);
@@ -110,7 +108,7 @@ async fn serve(node: Arc<NodeContext>, traffic: Arc<Traffic>, state: Arc<DsrStat
         let alive = tokio::select! {
             new = running.changed() => new.is_ok(),
             new = views.changed(), if is_used => new.is_ok(),
-            _ = tick.tick(), if is_used => true,
+            () = tick.tick(), if is_used => true,
         };
         if !alive {
             // The node is about to end.

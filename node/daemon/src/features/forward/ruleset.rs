@@ -20,7 +20,7 @@ use cygnet_traffic::outcome::{ClientResult, FailureCause, Outcome};
 use cygnet_traffic::plan::{Plan, ServicePlan};
 use tokio::sync::watch;
 use tokio::task::block_in_place;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::bans::KernelBans;
 use super::failures::udp::UdpFailures;
@@ -51,12 +51,13 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maintains the nftables rules until this future is dropped.
 pub(crate) async fn run(handles: Handles) {
     let (mut running, mut health) = (handles.node.running.clone(), handles.health.changes());
-    let [mut tick, mut slow_tick] = [POLL, SLOW_POLL].map(interval);
+    let mut tick = interval(POLL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    slow_tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut slow_tick = handles.node.beat.every(SLOW_POLL);
     // A node without CAP_NET_ADMIN has no rules.
     let mut transactions = RulesetChanges::open().ok();
     let mut ruleset = Ruleset::default();
+    let mut is_slow_tick = false;
     loop {
         let start = Instant::now();
         let (current, plan) = (Arc::clone(&running.borrow_and_update()), handles.traffic.workers.plan());
@@ -70,12 +71,14 @@ pub(crate) async fn run(handles: Handles) {
         }
         let generation = plan.generation;
         drop((current, plan));
-        // A ruleset that changes all the time, or a flood of samples, must not keep this task busy.
-        let pause = (start.elapsed() * 4).min(POLL);
+        // A ruleset that changes all the time, or a flood of samples, must not keep this task busy. The slow tick cannot,
+        // so its pause needs no timer.
+        let pause =
+            if std::mem::take(&mut is_slow_tick) { Duration::ZERO } else { (start.elapsed() * 4).min(POLL) };
         // Without rules, only another node's report of former services can bring work.
         let is_unused = ruleset.has_traces == Some(false) && ruleset.named == generation;
         let transaction = async {
-            sleep(pause).await;
+            handles.node.beat.until(handles.node.now() + pause).await;
             transactions.as_mut()?.changed().await.ok()
         };
         tokio::select! {
@@ -98,14 +101,14 @@ pub(crate) async fn run(handles: Handles) {
             // A saved ruleset can bring the rules of a removed service back.
             Some(()) = transaction => ruleset.has_traces = ruleset.has_traces.filter(|has| *has),
             _ = tick.tick(), if !is_unused => {}
-            _ = slow_tick.tick(), if is_unused && !handles.node.config.standalone => {}
+            () = slow_tick.tick(), if is_unused && !handles.node.config.standalone => is_slow_tick = true,
         }
     }
 }
 
 /// Waits for news about a server that fails clients, but at least for `pause`.
 async fn failure(handles: &Handles, udp: &UdpFailures, pause: Duration) {
-    sleep(pause).await;
+    handles.node.beat.until(handles.node.now() + pause).await;
     tokio::select! {
         () = handles.state.has_blacklisted.notified() => {}
         Some(()) = udp.arrived() => {}

@@ -21,9 +21,10 @@ use cygnet_traffic::proxy::is_local;
 use futures_util::future::join_all;
 use rustix::io::Errno;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::Monitor;
+use crate::shared::context::NodeContext;
 
 /// The time between two rounds.
 pub const INTERVAL: Duration = Duration::from_secs(2);
@@ -262,12 +263,11 @@ async fn test_targets(targets: Vec<TestTarget>) -> Results {
 }
 
 /// Tests the servers in rounds, until it is dropped.
-pub(crate) async fn run(monitor: Arc<Monitor>) {
+pub(crate) async fn run(node: Arc<NodeContext>, monitor: Arc<Monitor>) {
     // The first round follows the first plan at once, because a move to this node waits for it.
     let mut changes = monitor.changes();
     while monitor.core.lock().services.is_empty() && changes.changed().await.is_ok() {}
-    let mut tick = interval(INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = node.beat.every(INTERVAL);
     loop {
         tick.tick().await;
         let (began, targets) = (Instant::now(), monitor.core.lock().next_tests());

@@ -10,7 +10,7 @@ use cygnet_traffic::health::probe::{HostLookup, Target, probe};
 use cygnet_traffic::health::{CheckOutcome, EventLimit, Ticket};
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::task::{Id, JoinError, JoinSet};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::core::{OBSERVE_INTERVAL, Round};
 use super::history::History;
@@ -64,15 +64,17 @@ pub(crate) async fn watch(
         stored: node.files.read_json(FILE),
         storing,
     };
-    let mut tick = interval(OBSERVE_INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = node.beat.every(OBSERVE_INTERVAL);
     let (mut views, mut known_split_ends) = (node.vips.as_ref().map(VipHandle::views), 0);
     let mut port_tests = JoinSet::new();
     loop {
         driver.decide(&traffic);
         driver.start();
         let next = monitor.core.lock().poll_timeout().into_iter().chain(driver.event_limit.ends()).min();
-        let wake = next.map(|next| Instant::from_std(monitor.started) + next.since(Time::ZERO));
+        // The tick starts the checks that are due with it.
+        let wake = next
+            .filter(|next| *next < tick.due())
+            .map(|next| Instant::from_std(monitor.started) + next.since(Time::ZERO));
         let split_end = async {
             let views = views
                 .as_mut()?
@@ -88,7 +90,7 @@ pub(crate) async fn watch(
             }
             () = monitor.wake.notified() => driver.forget_passwords(),
             () = traffic.registry.standing_changed() => monitor.core.lock().invalidate(),
-            _ = tick.tick() => {
+            () = tick.tick() => {
                 driver.observe();
                 for test in monitor.core.lock().start_port_tests(monitor.now(), traffic.workers.now()) {
                     port_tests.spawn(async move { (port_test::test(test.address, test.source).await, test) });

@@ -326,5 +326,5 @@ pub(crate) fn start_tasks(
 ) {
     let traffic = sessions.traffic.clone();
     tasks.spawn(driver::watch(tasks.node(), monitor.clone(), traffic, kept, sessions, lookup));
-    tasks.spawn(connect_test::run(monitor));
+    tasks.spawn(connect_test::run(tasks.node(), monitor));
 }

@@ -1,7 +1,7 @@
 //! Feeds the core with its inputs, and carries out its actions.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cygnet_base::clock::unix_ms;
 use cygnet_base::events::Severity;
@@ -19,8 +19,10 @@ use super::{Hooks, attempt};
 use crate::features::probes::Probes;
 use crate::shared::context::NodeContext;
 
-/// How often to poll for new events, which costs next to nothing.
+/// The time between two steps while an event is pending.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The first step after a new event waits this long, for related events and for the state that they describe.
+const EVENT_DELAY: Duration = Duration::from_millis(25);
 /// How often to read the reports of the other nodes while no event is pending.
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -38,26 +40,19 @@ struct Attempts {
 pub(crate) async fn run(hooks: Arc<Hooks>, probes: Arc<Probes>, caught_up: watch::Receiver<bool>) {
     hooks.restore().await;
     let (node, mut running, mut attempts) = (&hooks.node, hooks.node.running.clone(), Attempts::default());
-    let mut stepped: Option<Instant> = None;
     loop {
         let configured = Arc::clone(&running.borrow_and_update().configured);
         let has_hooks = !configured.hooks.is_empty();
         let is_caught_up = *caught_up.borrow();
-        let is_busy = || {
-            hooks.core.lock().as_ref().is_some_and(|core| core.is_busy(&node.log.chronicle(), &node.events))
-        };
-        if stepped.is_none_or(|at| at.elapsed() >= IDLE_INTERVAL) || is_busy() {
-            stepped = is_caught_up.then(Instant::now);
-            for action in hooks.with_inputs(is_caught_up, Core::step).unwrap_or_default() {
-                attempts.execute(&hooks, action);
-            }
-            hooks.announce_certificates(&configured);
-            let arrivals = probes.last_arrivals();
-            let orders = hooks.with_inputs(is_caught_up, |core, inputs, now| {
-                core.step_assignments(&node.config.name, &arrivals, inputs, now)
-            });
-            attempts.execute_orders(&hooks, orders.unwrap_or_default());
+        for action in hooks.with_inputs(is_caught_up, Core::step).unwrap_or_default() {
+            attempts.execute(&hooks, action);
         }
+        hooks.announce_certificates(&configured);
+        let arrivals = probes.last_arrivals();
+        let orders = hooks.with_inputs(is_caught_up, |core, inputs, now| {
+            core.step_assignments(&node.config.name, &arrivals, inputs, now)
+        });
+        attempts.execute_orders(&hooks, orders.unwrap_or_default());
         hooks.notify_changes();
         tokio::select! {
             changed = running.changed() => {
@@ -65,22 +60,38 @@ pub(crate) async fn run(hooks: Arc<Hooks>, probes: Arc<Probes>, caught_up: watch
                     // The reconciler has ended, and the node is about to.
                     return std::future::pending().await;
                 }
-                stepped = None;
             }
             Some(ended) = attempts.tasks.join_next() => {
                 if let Ok((run, result)) = ended {
                     let action = hooks.core.lock().as_mut().and_then(|core| core.ended(&run, result, node.now()));
                     action.into_iter().for_each(|action| attempts.execute(&hooks, action));
                 }
-                stepped = None;
             }
-            Some(_) = attempts.background.join_next() => stepped = None,
-            () = sleep(POLL_INTERVAL), if has_hooks || !is_caught_up => {}
+            Some(_) = attempts.background.join_next() => {}
+            () = hooks.wait_for_work(), if has_hooks && is_caught_up => {}
+            () = sleep(POLL_INTERVAL), if !is_caught_up => {}
         }
     }
 }
 
 impl Hooks {
+    /// Waits until the next step is due.
+    async fn wait_for_work(&self) {
+        let node = &self.node;
+        // Both come before the look at the core, so that no event is missed in between.
+        let mut shared_events = node.log.chronicle_changes();
+        let (on_event, own_event) = oneshot::channel();
+        node.events.on_next(move || _ = on_event.send(()));
+        if self.core.lock().as_ref().is_some_and(|core| core.is_busy(&node.log.chronicle(), &node.events)) {
+            return sleep(POLL_INTERVAL).await;
+        }
+        tokio::select! {
+            Ok(()) = own_event => sleep(EVENT_DELAY).await,
+            Ok(()) = shared_events.changed() => sleep(EVENT_DELAY).await,
+            () = node.beat.until(node.now() + IDLE_INTERVAL) => {}
+        }
+    }
+
     /// Calls `work` with the core and its current inputs. `None`: there is no core yet.
     pub(super) fn with_inputs<T>(
         &self,

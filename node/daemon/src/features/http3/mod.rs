@@ -21,7 +21,6 @@ use cygnet_base::time::Time;
 use cygnet_ha::vip::driver::VipHandle;
 use tokio::sync::watch;
 use tokio::task::block_in_place;
-use tokio::time::sleep;
 
 use crate::features::old_processes::OldProcesses;
 use crate::shared::context::{NodeContext, Traffic};
@@ -90,7 +89,7 @@ async fn run(
             quic.set_routes(routes);
         }
         tokio::select! {
-            () = sleep(INTERVAL) => {}
+            () = node.beat.until(node.now() + INTERVAL) => {}
             Ok(()) = vips.changed() => {}
         }
     }

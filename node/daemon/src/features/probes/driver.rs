@@ -21,6 +21,7 @@ use cygnet_netlink::netfilter::probes::{
 use cygnet_netlink::network::source::{RouteError, resolve_route};
 use cygnet_netlink::process::privilege::Privilege;
 use cygnet_traffic::access::bans::BanList;
+use futures_util::FutureExt;
 use tokio::task::block_in_place;
 use tokio::time::{sleep_until, timeout};
 
@@ -28,6 +29,7 @@ use super::move_paths::MovePaths;
 use super::survey::{Host, Ports};
 use super::target::{ProbeFate, Round, Test};
 use super::{Activity, Closed, Probes, State, endpoint, status, trace};
+use crate::base::costly::aside_if;
 use crate::shared::network::NetworkState;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::shared::peer::random_id;
@@ -41,7 +43,7 @@ const PAUSE_FACTOR: u32 = 5;
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The pause after the kernel has refused something.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// The wait for a notification that has arrived already.
+/// The wait for the notification of a change that this task has just made.
 const POLL_TIME: Duration = Duration::from_millis(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// The probes may take a slower network than the response to their request.
@@ -79,7 +81,8 @@ pub(crate) async fn run(probes: Arc<Probes>) {
         // Other changes of `Running` must not raise the rate of probes.
         let reconfigured = changes.wait_for(|running| !Arc::ptr_eq(&cluster, &running.cluster));
         let has_ended = tokio::select! {
-            result = timeout(pause, reconfigured) => matches!(result, Ok(Err(_))),
+            result = reconfigured => result.is_err(),
+            () = probes.node.beat.until(probes.node.now() + pause), if pause < Duration::MAX => false,
             () = probes.wake.notified() => false,
         };
         if has_ended {
@@ -144,16 +147,24 @@ async fn turn(
         Some(driver) => driver,
         None => driver.insert(Driver::open(probes).await?),
     };
-    let has_network_changed = timeout(POLL_TIME, driver.network.stale()).await.is_ok();
+    let has_network_changed = driver.network.stale().now_or_never().is_some();
     if has_network_changed {
         driver.network.refresh().await;
     }
-    if driver.has_ruleset_changed().await || has_network_changed {
+    let has_ruleset_changed = matches!(driver.firewall_changes.changed().now_or_never(), Some(Ok(())));
+    if has_ruleset_changed || has_network_changed {
+        driver.is_synchronized = false;
         probes.state.lock().core.on_host_changed();
         probes.state.lock().quic_ports.on_host_changed();
     }
     let start = Instant::now();
-    block_in_place(|| driver.configure(probes, running, ports))?;
+    if driver.is_synchronized && Arc::ptr_eq(&driver.ports, ports) {
+        // Legacy iptables sends no notifications.
+        driver.firewall.refresh_legacy();
+    } else {
+        block_in_place(|| driver.synchronize(&running.cluster, ports))?;
+    }
+    aside_if(running.size().is_large(), || driver.configure(probes, running));
     let pause = (start.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, PAUSE_MAX);
     driver.receive(probes);
     let bans = probes.bans();
@@ -217,6 +228,8 @@ pub(super) struct Driver {
     firewall_changes: RulesetChanges,
     /// A lookup without the virtual address as its source then proves nothing.
     has_policy_routing: bool,
+    /// The kernel has the rules for `ports`, and has reported no change since its own were read.
+    is_synchronized: bool,
     last_id: u16,
     in_flight_until: Instant,
 }
@@ -240,19 +253,16 @@ impl Driver {
             firewall,
             firewall_changes,
             has_policy_routing: true,
+            is_synchronized: false,
             last_id: 0,
             in_flight_until,
         })
     }
 
-    async fn has_ruleset_changed(&mut self) -> bool {
-        matches!(timeout(POLL_TIME, self.firewall_changes.changed()).await, Ok(Ok(())))
-    }
-
-    /// Brings the rules and the core's targets up to date. Waits for the kernel.
-    fn configure(&mut self, probes: &Probes, running: &Running, ports: &Arc<Ports>) -> Result<(), String> {
+    /// Brings our rules up to date, and reads those of the firewall and the routing. Waits for the kernel.
+    fn synchronize(&mut self, cluster: &ClusterConfig, ports: &Arc<Ports>) -> Result<(), String> {
         self.ports = Arc::clone(ports);
-        let cluster = &running.cluster;
+        self.is_synchronized = false;
         let is_forwarded = |service: usize| {
             cluster.services.get(service).is_some_and(|it| it.data_path() == DataPath::Kernel)
         };
@@ -265,10 +275,19 @@ impl Driver {
             has_walk: ports.all.values().any(|(vip, _)| is_spread(*vip)),
         };
         self.monitor.watch(&watched).map_err(|error| Privilege::NetAdmin.explain(&error))?;
-        if let Err(error) = self.firewall.refresh() {
+        let firewall = self.firewall.refresh();
+        if let Err(error) = &firewall {
             tracing::debug!(%error, "cannot read the firewall's rules");
         }
-        self.has_policy_routing = has_policy_routing().unwrap_or(true);
+        let policy_routing = has_policy_routing();
+        self.is_synchronized = firewall.is_ok() && policy_routing.is_ok();
+        self.has_policy_routing = policy_routing.unwrap_or(true);
+        Ok(())
+    }
+
+    /// Brings the core's targets up to date.
+    fn configure(&self, probes: &Probes, running: &Running) {
+        let ports = &self.ports;
         let views = probes.node.vip_views();
         let host = Host {
             running,
@@ -291,7 +310,6 @@ impl Driver {
         move_paths.configure(&targets, |port| core.client_of(port));
         core.configure(targets);
         (state.ways, state.activity) = (ways, Activity::Running { is_complete: !ports.is_cut });
-        Ok(())
     }
 
     /// Passes the samples of clients to the core, and returns the traces of probes; `None` if some are missing.
@@ -393,8 +411,9 @@ impl Driver {
         let traces = self.receive(probes);
         if !interfaces.is_empty() {
             self.watch_ingress(&BTreeSet::new());
-            // These changes must not cause the next round.
-            self.has_ruleset_changed().await;
+            // These changes must not cause the next round. Another program's may be among them.
+            let _ = timeout(POLL_TIME, self.firewall_changes.changed()).await;
+            self.is_synchronized = false;
         }
         let (Ok(PeerResponse::ProbesSent(served)), Some(traces)) = (response, traces) else { return None };
         let lacks_route =

@@ -12,11 +12,10 @@ use std::time::Duration;
 use cygnet_base::time::milliseconds;
 use cygnet_traffic::plan::ServicePlan;
 use parking_lot::Mutex;
-use tokio::time::{MissedTickBehavior, interval};
 
 use window::{PERIOD, STEP, Window};
 
-use crate::shared::context::Traffic;
+use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::peer::Peers;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::shared::tasks::Tasks;
@@ -40,10 +39,9 @@ impl ResponseMonitor {
     }
 
     /// Samples the counters. Runs until it is dropped.
-    async fn record(self: Arc<Self>) {
+    async fn record(self: Arc<Self>, node: Arc<NodeContext>) {
         let Some(traffic) = &self.traffic else { return std::future::pending().await };
-        let mut tick = interval(STEP);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = node.beat.every(STEP);
         loop {
             tick.tick().await;
             let plan = traffic.workers.plan();
@@ -114,5 +112,5 @@ fn totals(service: &ServicePlan) -> Vec<ResponseCount> {
 }
 
 pub(crate) fn start_tasks(tasks: &mut Tasks, monitor: Arc<ResponseMonitor>) {
-    tasks.spawn(monitor.record());
+    tasks.spawn(monitor.record(tasks.node()));
 }

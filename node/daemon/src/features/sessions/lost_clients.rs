@@ -12,7 +12,6 @@ use cygnet_base::vip::Mode;
 use cygnet_ha::vip::{PeerTerms, Role, VipView};
 use cygnet_netlink::network::kernel::Kernel;
 use cygnet_traffic::proxy::Sweep;
-use tokio::time::sleep;
 
 use super::Sessions;
 use crate::features::old_processes::OldProcesses;
@@ -143,8 +142,9 @@ pub(crate) async fn sweep(node: Arc<NodeContext>, sessions: Arc<Sessions>) {
         if schedule.configured.is_empty() {
             node.wait_for_vips().await;
         }
-        sleep(POLL_INTERVAL).await;
-        let mut due = schedule.step(&node.vip_views(), has_silent_peer(&node), node.now());
+        node.beat.sleep(POLL_INTERVAL).await;
+        let now = node.now().round_down(POLL_INTERVAL);
+        let mut due = schedule.step(&node.vip_views(), has_silent_peer(&node), now);
         if due == Sweep::default() {
             continue;
         }

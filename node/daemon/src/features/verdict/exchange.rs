@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use cygnet_base::time::{Time, milliseconds};
 use futures_util::future::join_all;
-use tokio::time::sleep;
 
 use super::{RecentClients, Verdicts, evidence, sampler};
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
@@ -38,7 +37,7 @@ pub(super) async fn run(verdicts: &Verdicts, peers: &Arc<Peers>) {
             all.into_iter().for_each(|votes| records.receive(&node, votes, verdicts.now()));
             fetched.insert(node, now);
         }
-        sleep(INTERVAL).await;
+        verdicts.node.beat.sleep(INTERVAL).await;
     }
 }
 

@@ -13,13 +13,12 @@ use cygnet_ha::vip::Role;
 use cygnet_traffic::health::Health;
 use cygnet_traffic::outcome::{ClientResult, FailureCause, FailureKind, Outcome};
 use cygnet_traffic::plan::{Plan, Sample, ServerPlan, ServicePlan, client_id};
-use tokio::time::{MissedTickBehavior, interval};
 
 use super::Handles;
 use super::record::Record;
 use super::served::Second;
 use super::service::{Duty, Round};
-use crate::base::costly::aside;
+use crate::base::costly::aside_if;
 use crate::shared::ability::vips_of;
 use crate::types::findings::subject;
 use crate::types::verdict::{AlarmPhase, Level};
@@ -28,15 +27,11 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
 pub(super) async fn run(handles: &Handles) {
-    let mut tick = interval(INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = handles.verdicts.node.beat.every(INTERVAL);
     loop {
         tick.tick().await;
-        if handles.verdicts.node.running.borrow().size().is_large() {
-            aside(|| step(handles));
-        } else {
-            step(handles);
-        }
+        let is_large = handles.verdicts.node.running.borrow().size().is_large();
+        aside_if(is_large, || step(handles));
         handles.verdicts.sampled.send_replace(());
     }
 }

@@ -123,7 +123,7 @@ impl ClusterFile {
     pub(crate) async fn watch(self: Arc<Self>) {
         loop {
             self.refresh().await;
-            sleep(POLL_INTERVAL).await;
+            self.node.beat.sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use cygnet_base::events::{Fault, Severity};
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval};
 
 use elections::Elections;
 use planner::{Planner, spread_changes};
@@ -102,8 +101,8 @@ impl Reconciler {
 
     /// Reconciles on every change until this future is dropped.
     async fn run(mut self) {
-        let mut tick = interval(POLL_INTERVAL);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let node = Arc::clone(&self.inputs.node);
+        let mut tick = node.beat.every(POLL_INTERVAL);
         self.survey.network_state.refresh().await;
         let (mut forwarded, mut named) = (self.inputs.forward.changes(), self.inputs.names.changes());
         let mut reported = self.inputs.agents.changes();
@@ -125,7 +124,7 @@ impl Reconciler {
                 _ = reported.changed() => {}
                 () = spread_changes(self.planner.as_ref(), &self.running.cluster) => {}
                 () = self.survey.network_state.stale() => self.survey.network_state.refresh().await,
-                _ = tick.tick() => self.check_workers(),
+                () = tick.tick() => self.check_workers(),
             }
         }
     }

@@ -17,7 +17,6 @@ use std::time::{Duration, Instant};
 use cygnet_config::model::Trigger;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 use self::core::{Core, Inputs, Stored};
 use self::incidents::Incidents;
@@ -94,7 +93,7 @@ impl Alerts {
             }
             // Saved after the events: a crash in between repeats an announcement, and loses none.
             Arc::clone(&self).save().await;
-            sleep(took.clamp(BUSY_INTERVAL, INTERVAL_MAX)).await;
+            let earliest = self.node.now() + took.clamp(BUSY_INTERVAL, INTERVAL_MAX);
             let is_changing = self.core.lock().as_ref().is_some_and(Core::is_changing);
             if !is_changing {
                 let pause = running.borrow().size().pause();
@@ -102,9 +101,10 @@ impl Alerts {
                 tokio::select! {
                     Ok(()) = health.changed() => {}
                     Ok(()) = running.changed() => {}
-                    () = sleep(idle.saturating_sub(BUSY_INTERVAL)) => {}
+                    () = self.node.beat.until(earliest + idle.saturating_sub(BUSY_INTERVAL)) => {}
                 }
             }
+            self.node.beat.until(earliest).await;
         }
     }
 
@@ -156,6 +156,11 @@ impl Alerts {
     }
 
     async fn save(self: Arc<Self>) {
+        // A write that hangs keeps its lock, which this thread must not wait for.
+        let is_current = |saved: &Stored| self.core.lock().as_ref().is_none_or(|core| core.save() == *saved);
+        if self.saved.try_lock().is_some_and(|saved| is_current(&saved)) {
+            return;
+        }
         let written = task::spawn_blocking(move || {
             let mut saved = self.saved.lock();
             let Some(stored) = self.core.lock().as_ref().map(Core::save).filter(|stored| *stored != *saved)

@@ -420,7 +420,7 @@ impl StatusCollector {
                 // Until the others have the new roles, their status shows two holders or none.
                 () = self.roles_change(&report.roles) => {}
                 // A standalone node accepts no peer that could read it.
-                () = sleep(REPORT_INTERVAL), if !self.node.config.standalone => {}
+                () = self.node.beat.sleep(REPORT_INTERVAL), if !self.node.config.standalone => {}
             }
         }
     }

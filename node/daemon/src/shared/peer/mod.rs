@@ -123,21 +123,12 @@ impl Peers {
         frames.iter().all(|frame| self.node.log.send_election(Some(to), frame))
     }
 
-    /// Takes a message of another node if it is a request or a response, and returns whether it is. `handle` serves a
-    /// request.
-    pub(crate) fn receive<F>(
-        self: &Arc<Self>,
-        from: u64,
-        bytes: &[u8],
-        handle: impl FnOnce(PeerRequest) -> F,
-    ) -> bool
+    /// Takes a request or a response of another node. `handle` serves a request.
+    pub(crate) fn receive<F>(self: &Arc<Self>, from: u64, bytes: &[u8], handle: impl FnOnce(PeerRequest) -> F)
     where
         F: Future<Output = Result<PeerResponse, String>> + Send + 'static,
     {
-        if bytes.first() != Some(&FIRST_BYTE) {
-            return false;
-        }
-        let Some(message) = self.incoming.lock().entry(from).or_default().push(bytes) else { return true };
+        let Some(message) = self.incoming.lock().entry(from).or_default().push(bytes) else { return };
         match serde_json::from_slice(&message) {
             Ok(Envelope::Response { id, result }) => {
                 // The caller may have timed out.
@@ -157,8 +148,12 @@ impl Peers {
             }
             Err(error) => tracing::debug!(%error, from, "malformed message of another node"),
         }
-        true
     }
+}
+
+/// Whether a message of another node is for [`Peers::receive`], and not for the elections.
+pub(crate) fn is_request_or_response(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&FIRST_BYTE)
 }
 
 /// Cuts a list of connections to the rows that fit into a message.

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use cygnet_ha::vip::ranking::fitness::{Check, CheckResult, CheckState, Elsewhere, Subject};
 use cygnet_traffic::health::Health;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::sleep;
 
 use super::Servers;
-use crate::base::costly::aside;
+use crate::base::costly::aside_if;
 use crate::base::task;
 use crate::features::cluster::fitness::unknown_services;
 use crate::features::health::connect_test;
@@ -55,8 +55,7 @@ struct Collector {
 
 /// Runs until it is dropped.
 pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
-    let mut tick = interval(connect_test::INTERVAL);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut tick = servers.node.beat.every(connect_test::INTERVAL);
     let mut health = servers.health.changes();
     let mut running = servers.node.running.clone();
     let mut closed = servers.probes.changes();
@@ -78,7 +77,7 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
     loop {
         let is_hurried = collector.stage == Stage::Awaiting && running.borrow().version > 0;
         tokio::select! {
-            _ = tick.tick() => collector.resources.test(&servers),
+            () = tick.tick() => collector.resources.test(&servers),
             () = sleep(delay.max(START_INTERVAL)), if is_hurried => {}
             Ok(()) = health.changed() => sleep(delay).await,
             Ok(()) = running.changed() => {}
@@ -96,7 +95,9 @@ pub(crate) async fn report(servers: Arc<Servers>, peers: Arc<Peers>) {
         }
         let running = Arc::clone(&running.borrow_and_update());
         let began = Instant::now();
-        let mut fitness = aside(|| scope.assign(&running.cluster, &collector.results(&running)));
+        let mut fitness = aside_if(running.size().is_large(), || {
+            scope.assign(&running.cluster, &collector.results(&running))
+        });
         delay = (began.elapsed() * DELAY_FACTOR).clamp(BATCH_DELAY, connect_test::INTERVAL);
         fitness.passed_by = programs.update(&fitness.all, &peers);
         if let Some(vips) = &servers.node.vips {
