@@ -72,6 +72,7 @@ mod reload;
 mod remote;
 mod repeats;
 mod requests;
+mod rest;
 mod results;
 mod retune;
 mod rolling_restart;
