@@ -72,7 +72,8 @@ fn only_the_holder_announces_a_new_mac() {
         for (node, announcer) in [(2, None), (1, Some(1))] {
             world.watch.learnt = None;
             world.machine(node).kernel.setup.new_mac = Some(OTHER);
-            world.run_for(Duration::from_millis(200)).unwrap();
+            // The simulated kernel sends no notification, so a node at rest notices this with its next status.
+            world.run_for(Duration::from_millis(600)).unwrap();
             assert_eq!(world.watch.learnt, announcer);
         }
     }

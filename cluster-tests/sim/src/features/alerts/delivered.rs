@@ -318,7 +318,12 @@ impl Delivered {
         let have_begun = self.begun.len() == world.balancers().count();
         for new in chronicle.after(self.read_until) {
             let id = (new.node, new.life, new.event.sequence);
-            let is_wanted = new.event.severity != Severity::Info && !new.event.kind.starts_with("hook");
+            // The chat gets the condition that follows such a finding.
+            let is_finding = ["detail", "down", "program-down", "server-down"].contains(&&*new.event.kind)
+                && new.event.severity == Severity::Warning
+                && !new.event.announces_server();
+            let is_wanted =
+                new.event.severity != Severity::Info && !new.event.kind.starts_with("hook") && !is_finding;
             // A process runs no hooks for the events from before its node had any.
             let is_after = |(number, last): &(u64, Id)| {
                 *number < new.number && ((last.0, last.1) != (id.0, id.1) || last.2 < id.2)

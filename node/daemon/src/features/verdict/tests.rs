@@ -309,7 +309,7 @@ fn a_site_that_has_worked_is_pending_until_a_server_lets_its_test_pass() {
     let mut test = SiteTest::new(1, true);
     test.want_now();
     assert!(try_test(&mut test, 0, &SiteTestResult::NoServer, Elsewhere::Unknown));
-    assert_eq!(test.state(), Some(CheckState::Pending));
+    assert_eq!(test.state(), Some(CheckState::Untestable));
     assert!(try_test(&mut test, 1, &passed, Elsewhere::Unknown), "a standby has no client to cause a test");
     assert_eq!(test.state(), None);
     test.expire();

@@ -179,6 +179,15 @@ fn releases() -> (tempfile::TempDir, Arc<Directory>) {
     (top, directory)
 }
 
+/// Like [`cached`]. A new link is a miss until something has followed it, which writes its access time.
+fn through_link(link: &Path, wanted: &Wanted) -> Result<Option<String>, ()> {
+    let attempt = |_| {
+        let _ = fs::metadata(link);
+        cached(link, wanted, &StateDir::default()).ok()
+    };
+    (0..10).find_map(attempt).ok_or(())
+}
+
 fn publish(file: &Path, text: &str) {
     fs::write(file, text).unwrap();
     fs::set_permissions(file, fs::Permissions::from_mode(0o644)).unwrap();
@@ -189,7 +198,7 @@ fn a_worker_serves_a_known_root_alone_and_sees_each_change_at_once() {
     let (top, directory) = releases();
     let at = |path: &str| top.path().join(path);
     let no_state = StateDir::default();
-    let get = |path: &str| cached(&at("current"), &directory.wanted(path.as_bytes(), b""), &no_state);
+    let get = |path: &str| through_link(&at("current"), &directory.wanted(path.as_bytes(), b""));
     let script = |release: &str| Ok(Some(at(release).join("index.php").display().to_string()));
     assert_eq!(get("/d/f"), Err(()), "its file system is unknown");
     assert!(find(&at("current"), &directory.wanted(b"/d/f", b""), &no_state).is_ok());
@@ -209,7 +218,7 @@ fn a_worker_leaves_links_private_files_and_other_mounts_to_a_disk_thread() {
     let (top, directory) = releases();
     let at = |path: &str| top.path().join(path);
     let no_state = StateDir::default();
-    let get = |path: &str| cached(&at("current"), &directory.wanted(path.as_bytes(), b""), &no_state);
+    let get = |path: &str| through_link(&at("current"), &directory.wanted(path.as_bytes(), b""));
     assert!(find(&at("current"), &directory.wanted(b"/d/f", b""), &no_state).is_ok());
     symlink("d/f", at("one/link")).unwrap();
     fs::set_permissions(at("one/d/f"), fs::Permissions::from_mode(0o600)).unwrap();
