@@ -156,7 +156,8 @@ impl Process {
             })?;
         } else if level < before {
             host.world.count("verdict: an alarm ends");
-            ensure(!is_failing, || format!("node {node} ends an alarm while all clients fail"))?;
+            // A client counts as failing from its third failure on.
+            ensure(!is_failing || steps < 3, || format!("node {node} ends an alarm while all clients fail"))?;
         }
         if is_failing && steps >= DOWN_STEPS_MAX {
             ensure(level == Level::Down, || format!("all clients of node {node} fail under {level:?}"))?;

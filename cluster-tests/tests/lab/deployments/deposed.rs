@@ -52,6 +52,12 @@ fn a_deposed_primary_gets_writers_only_on_the_operators_command() -> Result<()> 
         let mut first = start_redis(0, &[])?;
         let mut second = start_redis(1, &["--replicaof", ADDRESSES[0], "6379"])?;
         let mut all = Deployed::start(pair, FILE)?;
+        // If lb2 has begun first, its move to lb1 would fall into the failure below.
+        until(
+            LIMIT,
+            "lb1 to hold the address",
+            || Ok((all.pair.lab.holders(VIP)? == ["lb1"]).then_some(())),
+        )?;
         all.agree("db", ["up", "down"])?;
         until_reached(0)?;
 

@@ -192,7 +192,8 @@ impl Hook {
         // The end of a condition goes to the hooks that got its beginning.
         let severity = condition.and_then(ConditionKind::severity).unwrap_or(event.severity);
         let follows_incidents = self.follows_incidents();
-        let is_repeated = follows_incidents && FINDINGS.contains(&event.kind.as_str());
+        let is_repeated =
+            follows_incidents && severity != Severity::Alert && FINDINGS.contains(&event.kind.as_str());
         let is_for = |occasion: &Trigger| match occasion {
             _ if event.announces_server() => {
                 follows_incidents && (*occasion == Trigger::Warning || event.kind == occasion.name())

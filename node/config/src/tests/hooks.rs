@@ -180,6 +180,8 @@ fn a_condition_triggers_a_hook_when_it_begins_and_when_it_ends() {
             assert_eq!((begins, ends), (expected, expected), "{kind:?} for {word}");
         }
     }
+    assert!(wants("warning", Severity::Alert, "vip www", "down"), "an address that cannot be added");
+    assert!(!wants("warning", Severity::Warning, "vip www", "down"));
     assert!(!wants("no-server", Severity::Alert, "node lb2", "node-lost"));
     assert!(!wants("alert", Severity::Alert, "hook chat", "failing-hook"), "its own failure");
     assert!(!wants("warning", Severity::Warning, "service web", CLIENT_REFUSED));

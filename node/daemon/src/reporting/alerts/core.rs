@@ -10,6 +10,7 @@ use cygnet_base::events::{CLEARED, ConditionKind, Event, EventLog, SERVER_DOWN, 
 use cygnet_base::time::Time;
 use cygnet_config::model::ClusterConfig;
 use cygnet_ha::state::Chronicle;
+use cygnet_ha::vip::ranking::Comparison;
 use cygnet_ha::vip::{Role, VipView};
 use serde::{Deserialize, Serialize};
 
@@ -131,6 +132,12 @@ fn is_offline(inputs: &Inputs<'_>) -> bool {
         && inputs.view.peers.iter().all(Peer::is_overdue)
 }
 
+/// Whether this node holds an address that another node can serve better.
+fn is_about_to_yield(inputs: &Inputs<'_>) -> bool {
+    let held = inputs.vips.iter().filter(|vip| vip.role == Role::Active);
+    held.flat_map(|vip| &vip.ranking.peers).any(|peer| peer.comparison == Comparison::Better)
+}
+
 /// The conditions that are announced if they last. Whether a node is lost is up to the view.
 fn sightings(inputs: &Inputs<'_>) -> Vec<Sighting> {
     let is_offline = is_offline(inputs);
@@ -152,6 +159,8 @@ fn sightings(inputs: &Inputs<'_>) -> Vec<Sighting> {
             }
             // No node can hold an address while it starts.
             ConditionKind::CannotHold => RESTART_TIME,
+            // The move ends it, and `cannot-serve` then has the cause.
+            ConditionKind::NoServer if is_about_to_yield(inputs) => RESTART_TIME,
             _ => Duration::ZERO,
         };
         let is_effect = matches!(kind, ConditionKind::CannotHold | ConditionKind::NameUnresolved)

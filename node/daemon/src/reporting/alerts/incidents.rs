@@ -3,7 +3,7 @@
 //! | condition | is covered by | until |
 //! |---|---|---|
 //! | the same fault of several services or servers, begun together | the first one, which names them and lasts as long | it ends |
-//! | a lesser fault of a service, or a dead server | the outage of the service | [`AFTERMATH`] after that has ended |
+//! | a lesser fault of a service, or a dead server | the outage of the service | a minute after that has ended, or [`AFTERMATH`] for votes |
 //! | a warning that begins together with the loss or the fault of a node | that alert | the same |
 //! | a node that is lost together with all servers of a service | the outage, which names it | it ends |
 //!
@@ -164,21 +164,23 @@ impl Incidents {
                 node_faults_behind(kind).contains(fault) && self.are_together(*of_node, key(condition))
             });
             let causes: Vec<Key> = outages.chain(faults.map(|(_, key)| *key)).collect();
-            !self.follows(step, key(condition), &causes)
+            let is_of_votes = matches!(kind, Kind::ServerErrors | Kind::RequestsFail | Kind::ClientsStalled);
+            !self.follows(step, key(condition), &causes, if is_of_votes { AFTERMATH } else { MINUTE })
         });
         for DeadServer { condition, services, .. } in dead {
             let outages = outages_behind(Kind::ServerFailed).iter().flat_map(|outage| {
                 services.iter().map(|service| Key::of(outage.word(), &subject(&service.name)))
             });
-            if step.stays(condition) || !self.follows(step, key(condition), &Vec::from_iter(outages)) {
+            if step.stays(condition) || !self.follows(step, key(condition), &Vec::from_iter(outages), MINUTE)
+            {
                 conditions.push(condition.clone());
             }
         }
         conditions
     }
 
-    /// Whether one of the causes is present, or has been announced a short while ago.
-    fn follows(&mut self, step: &Step<'_>, effect: Key, causes: &[Key]) -> bool {
+    /// Whether one of the causes is present, or was still announced within `aftermath`.
+    fn follows(&mut self, step: &Step<'_>, effect: Key, causes: &[Key], aftermath: Duration) -> bool {
         // One that has lasted is announced too, in the summary of a crowd or by the alert that has named it.
         let is_announced = |cause: &Key| {
             step.is_open(*cause) || self.covered.contains_key(cause) || self.age(step, *cause) > TOGETHER
@@ -187,7 +189,7 @@ impl Incidents {
             self.after_cause.insert(effect, step.now);
         }
         causes.iter().any(|cause| self.began.contains_key(cause))
-            || self.after_cause.get(&effect).is_some_and(|last| step.now.since(*last) < AFTERMATH)
+            || self.after_cause.get(&effect).is_some_and(|last| step.now.since(*last) < aftermath)
     }
 
     fn age(&self, step: &Step<'_>, key: Key) -> Duration {

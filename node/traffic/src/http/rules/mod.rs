@@ -641,7 +641,7 @@ impl<T: Target> Rules<T> {
     }
 
     /// Selects the rule for a path whose readings disagree. If its escapes only decide between two routes, the decoded path
-    /// counts, as npm expects for `/@scope%2fname`.
+    /// counts, as npm expects for `/@scope%2fname`. So it does for a redirect, after which no server reads the path.
     fn select_decoded(
         &self,
         request: &Request<'_>,
@@ -652,14 +652,16 @@ impl<T: Target> Rules<T> {
         let decoded = self.select_by(Reading::Normalised, request, url, buffer)?;
         let [of_literal, of_decoded] =
             [literal, decoded].map(|found| self.handling(found.map(|(position, _)| position)));
-        if !path::is_only_escaped(url.path) || of_literal.is_guard || of_decoded.is_guard {
+        let is_redirect = matches!(of_decoded.step, Step::Redirect { .. });
+        let has_guard = of_literal.is_guard || of_decoded.is_guard;
+        if !path::is_only_escaped(url.path) || (has_guard && !is_redirect) {
             return Err(Denial::AmbiguousPath);
         }
         let Some((position, prefix)) = decoded else { return Ok(None) };
         let prefix = path::literal_length(url.path, prefix);
         // What a rule takes from the path keeps its encoding, so it must mean the same in both readings.
         let splits_escape = !matches!(path::after(url.path, prefix), [] | [b'/', ..]);
-        let splits_path = of_decoded.rewrite.is_some() || of_decoded.directory().is_some();
+        let splits_path = is_redirect || of_decoded.rewrite.is_some() || of_decoded.directory().is_some();
         if of_decoded.uses_captures || (splits_path && prefix > 0 && splits_escape) {
             return Err(Denial::AmbiguousPath);
         }

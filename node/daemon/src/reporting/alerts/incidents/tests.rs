@@ -81,7 +81,7 @@ fn an_outage_of_several_services_is_one_condition_until_the_last_has_recovered()
     assert_eq!(node.reduce(60, &rest, &["no-server a"]), ["no-server a; also affected: c"]);
     node.lose([&[], &["s1:81"], &[]]);
     assert_eq!(node.reduce(70, &["server-failed b"], &[]), NONE);
-    assert_eq!(node.reduce(500, &["server-failed b"], &[]), ["server-down s1:81"], "it has not recovered");
+    assert_eq!(node.reduce(120, &["server-failed b"], &[]), ["server-down s1:81"], "it has not recovered");
 }
 
 #[test]

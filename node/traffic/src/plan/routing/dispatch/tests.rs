@@ -259,6 +259,10 @@ fn escapes_are_refused_only_where_a_guard_depends_on_them() {
         .expect(&[("GET /%7E%C3%A9/a%2Fb", "www.test /home/a%2Fb"), ("GET /~%C3%A9%2Fa", "400")]);
     with("path = '/~anna', files = '/srv'").expect(&[("GET /%7Eanna/a", "/srv/a")]);
     with("path_regex = '^/@(.*)', rewrite = '/{1}'").expect(&[("GET /%40scope", "400")]);
+    with("path_is = ['/Foo_(bar)', '/c++'], redirect = '/new' }, { respond = 404")
+        .expect(&[("GET /Foo_%28bar%29", "301 /new"), ("GET /c%2B%2B", "301 /new")]);
+    with("path = '/~old', redirect = 'https://new.test{rest}'")
+        .expect(&[("GET /%7Eold/a%2Cb", "301 https://new.test/a%2Cb"), ("GET /~old%2F@other.test", "400")]);
     for guard in ["respond = 403", "basic_auth = false", "clients = '198.51.100.0/24', service = 'api'"] {
         with(&format!("path = '/@scope', {guard}")).expect(&[("GET /@scope%2fname", "400")]);
     }

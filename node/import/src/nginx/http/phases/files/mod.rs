@@ -619,7 +619,7 @@ fn lists_directories(
     if programs.fallback.is_some() {
         notes.different(
             root.directive,
-            "a directory without an index gets the fallback instead of status 403",
+            "a directory without an index gets the fallback instead of status 403, or of the redirect that adds its slash",
         );
     }
     false
