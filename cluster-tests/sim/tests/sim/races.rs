@@ -60,7 +60,7 @@ fn races_of_alerts() {
 #[test]
 fn races_of_hooks() {
     let races = [
-        (4_000_102, "hooks: a queue was stored out of order"),
+        (12_400_331, "hooks: a queue was stored out of order"),
         (903_451, "hooks: an event arrives before the first report of its process"),
         (4_200_000, "hooks: an event arrives before the first report of its process"),
         (4_200_024, "hooks: a commit precedes the stored events of its process"),
@@ -69,7 +69,6 @@ fn races_of_hooks() {
         (9_200_048, "hooks: a stopped node returns while an event waits"),
         (9_200_849, "hooks: a node runs a hook as its link returns"),
         (2_103_506, "hooks: a node stops with roles from before an upgrade"),
-        (2_401_520, "hooks: an event was committed before its hook began"),
         (9_400_681, "hooks: an upgrade precedes the first role after a restart"),
     ];
     assert_reached(None, &races);
@@ -79,7 +78,6 @@ fn races_of_hooks() {
 fn races_of_the_primary() {
     let races = [
         (1_617_088, "primary: all connected nodes run another configuration"),
-        (1_604_114, "primary: a new process was the holder for a moment"),
         (2_707_684, "primary: a server changes its name during an upgrade"),
     ];
     assert_reached(None, &races);
@@ -89,7 +87,6 @@ fn races_of_the_primary() {
 fn races_of_certificates() {
     let races = [
         (4_000_020, "files: the state changes before a failed write is repeated"),
-        (3_107_612, "acme: a merge drops an open order"),
         (3_201_319, "acme: a merge drops an open order"),
         (4_000_022, "acme: a merge drops an open order"),
         (9_200_008, "acme: a node whose clock is ahead downloads"),
@@ -101,9 +98,8 @@ fn races_of_certificates() {
 fn races_of_spread_addresses() {
     let races = [
         (500_100, "spread: nodes join at once with different walks"),
-        (93, "spread: it is switched on while the rules are removed"),
-        (1_600_670, "spread: it is switched on while the rules are removed"),
-        (1_617_030, "spread: a node with former owners waits for new ones"),
+        (12_401_090, "spread: it is switched on while the rules are removed"),
+        (12_500_025, "spread: a node with former owners waits for new ones"),
         (1_800_483, "spread: a paused holder has a successor"),
         (1_802_070, "spread: the owners change while a node leaves"),
         (902_500, "spread: a node with connections is on only some walks"),

@@ -221,6 +221,17 @@ mod tests {
     }
 
     #[test]
+    fn a_new_process_that_was_the_holder_for_a_moment_does_not_keep_the_role() {
+        let starting = Observation { id: 1, phase: Phase::Starting, ..Observation::default() };
+        let view = ViewTracker::default().update(Time::ZERO, starting);
+        let mut contact = Contact::new(Time::ZERO, None);
+        for holds in [true, false] {
+            contact.update(Time::ZERO, &view, Duty { holds, ..Duty::default() });
+            assert_eq!(contact.duty.holds, holds);
+        }
+    }
+
+    #[test]
     fn the_checks_of_a_failed_node_are_not_awaited() {
         assert!(!awaits_after(Phase::Running, &[Some(Phase::Running), None]));
         let mut failed_upgrade = vec![None; 12];

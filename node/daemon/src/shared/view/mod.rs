@@ -34,7 +34,7 @@ pub const RESTART_TIME: Duration = Duration::from_secs(5);
 pub const UPGRADE_TIME: Duration = Duration::from_secs(10);
 /// A committed version reaches every connected node within this time.
 pub const CHANGE_TIME: Duration = Duration::from_secs(3);
-/// A node is unsteady from this number of absences on, until it has stayed for [`STEADY_AFTER`].
+/// A node is unsteady from this number of absences on, until it has stayed for `STEADY_AFTER`.
 pub const ABSENCES_MIN: u32 = 3;
 const STEADY_AFTER: Duration = Duration::from_secs(15);
 /// Maximum length of the reason why a log has stopped, characters. It is in each report.

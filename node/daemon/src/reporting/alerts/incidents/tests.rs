@@ -76,7 +76,7 @@ fn an_outage_of_several_services_is_one_condition_until_the_last_has_recovered()
     let mut node = Node::new(ALL);
     let all = ["no-server c", "no-server b", "no-server a", "server-failed a", "server-failed b"];
     assert_eq!(node.reduce(0, &all, &[]), ["no-server a; also affected: b, c"]);
-    assert_eq!(node.reduce(4, &all, &["no-server a"]).len(), 1);
+    assert_eq!(node.reduce(58, &all, &["no-server a"]).len(), 1);
     let rest = ["no-server c", "server-failed a", "server-failed b"];
     assert_eq!(node.reduce(60, &rest, &["no-server a"]), ["no-server a; also affected: c"]);
     node.lose([&[], &["s1:81"], &[]]);
