@@ -22,8 +22,17 @@ pub(super) enum Measure {
 const CPU: f64 = 1.05;
 
 const LIMITS: &[(Workload, Measure, f64)] = &[
-    (Workload::Rest, Measure::Wakeups, 330.0),
-    (Workload::Rest, Measure::Cpu, 60.0),
+    (Workload::Rest, Measure::Wakeups, 160.0),
+    (Workload::Rest, Measure::Cpu, 28.0),
+    // A peer is still cheaper in these loads. The limits keep the gap from growing.
+    (Workload::KeepAlive, Measure::Cpu, 1.2),
+    (Workload::BulkOne, Measure::Cpu, 1.25),
+    (Workload::BulkEight, Measure::Cpu, 1.45),
+    (Workload::SiteFile, Measure::Cpu, 1.4),
+    (Workload::SiteFile100k, Measure::Cpu, 1.8),
+    (Workload::SiteUpload, Measure::Cpu, 1.6),
+    // nginx keeps its connections to php-fpm, and Cygnet opens one for each script.
+    (Workload::SitePhp, Measure::Cpu, 3.4),
     // The peers search for a free source port.
     (Workload::ConnectionOpenPorts, Measure::Cpu, 0.25),
     (Workload::ConnectionTimeWait, Measure::Cpu, 0.25),
