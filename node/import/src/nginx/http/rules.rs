@@ -16,6 +16,8 @@ use crate::report::{Directive, Notes};
 
 /// The status for requests whose handling has no translation.
 pub(super) const NOT_TRANSLATED: u16 = 501;
+/// The status of a page that was removed.
+const GONE: u16 = 410;
 /// Maximum length of a regular expression that stands for several rules.
 const FOLDED_BYTES_MAX: usize = 8000;
 
@@ -96,6 +98,9 @@ impl Rule {
         let mut table = Table::new(self.sources);
         let when = pattern.as_ref().and_then(|pattern| self.when.capturing(pattern)).unwrap_or(self.when);
         when.write(&mut table);
+        if keys.contains(&("respond", GONE.into())) {
+            keep_case(&when, &mut table);
+        }
         if pattern.is_none() && when.literal_path().is_none() && keys.iter().any(|(key, _)| *key == "rewrite")
         {
             table.set("path", "/", None);
@@ -117,6 +122,17 @@ impl Rule {
             }
         }
         table
+    }
+}
+
+/// Makes the case of a rule's path matter. An error status ignores it, so that no spelling gets past a restriction.
+/// But a removed page keeps nobody out, and `/sale` may be the successor of `/Sale`.
+fn keep_case(when: &Conditions, rule: &mut Table) {
+    let written = rule.get("path_regex").and_then(Value::as_str).map(str::to_owned);
+    let regex = written.or_else(|| when.literal_path().map(PathTest::regex));
+    let has_case = |regex: &String| !regex.starts_with("(?i)") && regex.contains(char::is_alphabetic);
+    if let Some(regex) = regex.filter(has_case) {
+        rule.set("path_regex", format!("(?-i){regex}"), None);
     }
 }
 

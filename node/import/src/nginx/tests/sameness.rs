@@ -239,3 +239,16 @@ fn a_condition_on_a_spelling_that_the_rules_do_not_see_stays_closed() {
         assert_eq!(losses(&outcome).len(), 1);
     }
 }
+
+#[test]
+fn a_removed_page_leaves_the_path_in_another_case_to_the_server() {
+    for (location, is_exact) in
+        [("= /Sale", true), ("/Sale", true), ("~ ^/Sale[0-9]*$", true), ("~* ^/Sale$", false)]
+    {
+        let (_, rules) = rules(&format!("location {location} {{ return 410; }}"));
+        let gone = rules.iter().find(|rule| rule.respond == Some(410)).unwrap();
+        let regex = cygnet_config::compile_regex(&gone.when.path_regex[0], gone.restricts()).unwrap();
+        assert!(regex.is_match(b"/Sale"), "{location}");
+        assert_eq!(regex.is_match(b"/sale"), !is_exact, "{location}");
+    }
+}
