@@ -22,7 +22,7 @@ const STABLE_DEADLINE: Duration = Duration::from_secs(10);
 pub(super) struct Memory {
     /// The [`total`] before the first connection.
     pub(super) base_kib: u64,
-    /// What each connection has added to the [`allocated`] memory.
+    /// The growth of the [`allocated`] memory for each connection.
     pub(super) each_kib: f64,
 }
 

@@ -34,7 +34,7 @@ impl Spread {
 pub(super) struct Cost {
     /// All programs on both nodes, without `rest`.
     pub(super) programs: f64,
-    /// What those programs would have needed in the same time without clients.
+    /// The CPU time that those programs would have used in the same time without clients.
     pub(super) rest: f64,
     /// The client and the servers.
     pub(super) ends: f64,

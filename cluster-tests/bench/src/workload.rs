@@ -125,7 +125,7 @@ pub(crate) enum Workload {
     SiteSlowDownloads,
 }
 
-/// What the proxy does.
+/// The kind of service that the proxy runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Service {
     /// It passes bytes or datagrams on.
@@ -148,7 +148,7 @@ pub(super) enum Protocol {
     Http3(usize),
 }
 
-/// What the clients do.
+/// How the clients use their connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Clients {
     Absent,

@@ -88,7 +88,7 @@ pub(crate) const DRAIN_DEADLINE_MAX: Duration = Duration::from_secs(30 * 24 * 36
 /// Maximum number of tracked interfaces of one virtual address.
 pub(crate) const TRACKED_MAX: usize = 64;
 
-/// What to do about too many tables `[[key]]`.
+/// The remedy for a file with too many tables `[[key]]`.
 pub(crate) fn remedy_for_too_many(key: &str) -> &'static str {
     match key {
         "vip" => "list the addresses that can move together in `addresses` of one [[vip]]",

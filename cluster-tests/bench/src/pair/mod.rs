@@ -43,7 +43,7 @@ pub(super) enum Step {
     CheckHolder,
 }
 
-/// What a pair has needed during one step.
+/// The resources that a pair has used during one step.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Usage {
     pub(super) done: Done,
