@@ -56,6 +56,7 @@ use std::io::{self, BufRead, BufReader, IsTerminal, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Instant;
 
 use clap::{FromArgMatches, Parser, Subcommand};
 use cygnet_netlink::guard;
@@ -321,6 +322,7 @@ struct Session<'s> {
     input: &'s mut dyn BufRead,
     interactive: bool,
     author: &'s str,
+    began: Instant,
 }
 
 impl Session<'_> {
@@ -401,7 +403,8 @@ fn execute(
             let Screen { format, colour, folds, .. } = screen;
             let screen = Screen { format, colour, folds, out: &mut *screen.out, err: &mut *screen.err };
             let (interactive, author) = (environment.interactive, environment.author.as_str());
-            dispatch(&cli.command, &mut Session { client, screen, input, interactive, author })
+            let began = Instant::now();
+            dispatch(&cli.command, &mut Session { client, screen, input, interactive, author, began })
         }
         Err(error) => Err(error.into()),
     };

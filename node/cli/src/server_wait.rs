@@ -1,4 +1,6 @@
 //! `cygnet server ready --wait`: waits until servers are up, so that a rolling restart can go on to the next one.
+//!
+//! Only a check that began after the command counts. An earlier one may have reached the server before its restart.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -26,10 +28,11 @@ pub(super) fn until_up(
     let started = Instant::now();
     let mut responded = started;
     loop {
+        let age_max = session.began.elapsed();
         match session.client.get::<ServerList>("/v1/servers") {
             Ok(list) => {
                 responded = Instant::now();
-                let obstacles = obstacles(&list.servers, servers);
+                let obstacles = obstacles(&list.servers, servers, age_max);
                 if obstacles.is_empty() {
                     break;
                 }
@@ -52,15 +55,25 @@ pub(super) fn until_up(
 }
 
 /// One line for each wanted server that is not up.
-fn obstacles(listed: &[ServerView], wanted: &[(&str, &str)]) -> Vec<String> {
+fn obstacles(listed: &[ServerView], wanted: &[(&str, &str)], age_max: Duration) -> Vec<String> {
     let listed: HashMap<(&str, &str), &ServerView> =
         listed.iter().map(|server| ((&*server.service, &*server.name), server)).collect();
     let obstacle = |&(service, name): &(&str, &str)| {
-        let server = listed.get(&(service, name)).copied();
-        let why = server.map_or_else(|| Some("no longer configured".to_owned()), why_not_up)?;
+        let why = match listed.get(&(service, name)) {
+            Some(server) => why_not_up(server).or_else(|| why_unconfirmed(server, age_max))?,
+            None => "no longer configured".to_owned(),
+        };
         Some(format!("{service} {name} is {why}"))
     };
     wanted.iter().filter_map(obstacle).collect()
+}
+
+fn why_unconfirmed(server: &ServerView, age_max: Duration) -> Option<String> {
+    let last = server.last_result?;
+    if Duration::from_millis(last.age_ms) >= age_max {
+        return Some("not checked since the command began".to_owned());
+    }
+    (!last.passed).then(|| "failing its check".to_owned())
 }
 
 fn why_not_up(server: &ServerView) -> Option<String> {

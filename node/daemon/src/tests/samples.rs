@@ -293,6 +293,7 @@ pub(crate) fn server(name: &str, last: u8) -> ServerView {
         check: None,
         silence: None,
         connect_check_age_ms: None,
+        last_result: None,
         health: Health::Up,
         backup: false,
         deposed: false,

@@ -189,6 +189,7 @@ fn the_json_of_server_and_client_responses_is_stable() {
         check: None,
         silence: None,
         connect_check_age_ms: None,
+        last_result: None,
         health: Health::Drained,
         backup: false,
         deposed: false,

@@ -95,12 +95,24 @@ pub struct ServerView {
     /// The time since the server's last connect check; `None` if it has had none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub connect_check_age_ms: Option<u64>,
+    /// The server's last health check or connect check from this node; `None` if it has had none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_result: Option<LastResult>,
     /// Set if the server's machine is drained in all services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<MachineDrain>,
     /// What the server's agent has reported to this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<AgentView>,
+}
+
+/// The result of one check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastResult {
+    /// The time since the check began.
+    pub age_ms: u64,
+    /// Whether the server works, in whatever role.
+    pub passed: bool,
 }
 
 /// The reports of a server's agent.

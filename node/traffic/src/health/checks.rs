@@ -258,6 +258,13 @@ impl Checks {
         self.alone = alone;
     }
 
+    /// Makes a server's next check due now. One that is in progress is followed by the next as usual.
+    pub fn hasten(&mut self, now: Time, key: &(Arc<str>, Arc<str>)) {
+        let Some(mut target) = self.targets.remove(key) else { return };
+        self.schedule_by(key, &mut target, now);
+        self.targets.insert(key.clone(), target);
+    }
+
     /// Applies a shorter interval at once, not when the longer one is over.
     fn shorten_interval(&mut self, key: &Key, old: &mut Target, now: Time, interval: Duration) {
         let soonest = now + self.random_fraction(interval);

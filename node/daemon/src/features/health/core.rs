@@ -296,11 +296,12 @@ impl Core {
             self.stored = follow_renames(std::mem::take(&mut self.stored), servers);
         }
         let (mut offset, referrers) = (0, cluster.referrers());
+        let mut returned = Vec::new();
         for plan in &plan.services {
             let vips = vips_of(cluster, &referrers, &plan.settings);
             let mut service = Service::new(plan, vips, offset);
             match before.remove(&plan.state.serial) {
-                Some(old) => service.inherit_from(old, worker_time),
+                Some(old) => returned.extend(service.inherit_from(old, worker_time)),
                 None => service.pool = Pool::resuming(self.stored.remove(&*plan.name)),
             }
             plan.servers.iter().for_each(|server| server.state.set_removed(false));
@@ -329,9 +330,20 @@ impl Core {
             );
         }
         self.tests.configure(&tested, self.is_large());
+        self.hasten(now.time, &returned);
         self.inherit_tests(now.time);
         self.inherit_failures(worker_time);
         self.decide_all(now, worker_time);
+    }
+
+    /// Checks servers as soon as possible. A drained one was probably restarted, so its last result means little.
+    fn hasten(&mut self, now: Time, servers: &[Key]) {
+        let tested = servers.iter().filter_map(|(service, name)| self.server(service, name)?.tested.clone());
+        let tested: Vec<TestTarget> = tested.collect();
+        self.tests.hasten(tested.iter());
+        for key in servers {
+            self.checks.hasten(now, key);
+        }
     }
 
     fn is_large(&self) -> bool {

@@ -53,7 +53,7 @@ use crate::shared::context::PeerReport;
 use crate::shared::tasks::Tasks;
 use crate::types::findings::Reason;
 use crate::types::health::{CheckState, CheckView, Elsewhere, HealthReport};
-use crate::types::servers::Silence;
+use crate::types::servers::{LastResult, Silence};
 
 /// The names of a service and of one of its servers.
 pub type Key = (Arc<str>, Arc<str>);
@@ -252,10 +252,13 @@ impl Monitor {
         })
     }
 
-    /// The time since a server's last connect test began; `None` if it has had none.
-    pub(crate) fn connect_test_age(&self, service: &str, server: &str) -> Option<Duration> {
-        let row = self.core.lock().server(service, server)?.test.as_ref()?.row();
-        (row.count > 0).then(|| self.now().since(row.last))
+    /// A server's last health check or connect test from this node; `None` if it has had none.
+    pub(crate) fn last_result(&self, service: &str, server: &str) -> Option<LastResult> {
+        let core = self.core.lock();
+        let service = core.service(service)?;
+        let row = service.verdict(service.position(server)?, &core.checks)?.row();
+        let age_ms = milliseconds(self.now().since(row.last));
+        (row.count > 0).then_some(LastResult { age_ms, passed: !row.found.has_failed() })
     }
 
     /// Whether connect tests have found all servers of a service down that are not drained.

@@ -55,6 +55,12 @@ impl Rotation {
         self.users.sort_unstable();
     }
 
+    /// Moves targets to the front of the queue.
+    pub(super) fn hasten<'t>(&mut self, targets: impl Iterator<Item = &'t TestTarget>) {
+        let is_urgent = self.mask(targets);
+        self.queue.sort_by_key(|index| !is_urgent[*index]);
+    }
+
     fn index(&self, target: &TestTarget) -> Option<usize> {
         self.targets.binary_search(target).ok()
     }
@@ -158,6 +164,16 @@ mod tests {
             tested.extend(round);
         }
         assert_eq!(tested.len(), all.len());
+    }
+
+    #[test]
+    fn a_hastened_target_is_in_the_next_round() {
+        let all = targets(5000);
+        let mut rotation = Rotation::default();
+        rotation.configure(&Vec::from_iter(all.iter().zip(0..)), true);
+        assert!(!rotation.next_round([].iter(), [].iter()).contains(&all[4000]));
+        rotation.hasten([&all[4000]].into_iter());
+        assert!(rotation.next_round([].iter(), [].iter()).contains(&all[4000]));
     }
 
     #[test]

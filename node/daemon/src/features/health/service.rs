@@ -98,8 +98,9 @@ impl Service {
         }
     }
 
-    /// Takes over the state that this service had in the previous plan.
-    pub(super) fn inherit_from(&mut self, mut old: Self, worker_time: Time) {
+    /// Takes over the state that this service had in the previous plan. Returns the servers whose drain has ended.
+    pub(super) fn inherit_from(&mut self, mut old: Self, worker_time: Time) -> Vec<Key> {
+        let mut returned = Vec::new();
         old.mark_removed(&self.plan);
         self.former = old.former_in(&self.plan);
         for (plan, server) in self.plan.servers.iter().zip(&mut self.servers) {
@@ -107,6 +108,7 @@ impl Service {
             *server = old.take(plan).unwrap_or_default();
             if server.decision.health == Health::Drained && plan.admin == Admin::Ready {
                 end_drain(&self.plan, plan, &server.port_tests, worker_time);
+                returned.push(key(&self.plan, plan));
             }
             if tested.is_none() {
                 server.test = None;
@@ -114,6 +116,7 @@ impl Service {
             server.tested = tested;
         }
         self.pool = old.pool;
+        returned
     }
 
     /// Takes the primaries of an earlier process. Those that the plan lacks are former ones.

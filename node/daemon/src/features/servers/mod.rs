@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 use cygnet_base::clock::{unix_ms, unix_s};
 use cygnet_base::events::Severity;
-use cygnet_base::time::milliseconds;
 use cygnet_config::all_servers;
 use cygnet_config::model::Server;
 use cygnet_ha::state::{self, DrainedMachine};
@@ -107,6 +106,8 @@ impl Servers {
                 };
                 let agent = named.and_then(|named| self.agents.view(named));
                 let is_drained = server.drained && (agent.is_none() || is_by_operator());
+                let check = self.health.cluster_view(&peers, &service.name, &server.name);
+                let last_result = self.health.last_result(&service.name, &server.name);
                 ServerView {
                     service: service.name.clone(),
                     name: server.name.clone(),
@@ -130,12 +131,10 @@ impl Servers {
                     responses_5xx: server.responses[4],
                     to_server: server.to_server,
                     to_client: server.to_client,
-                    check: self.health.cluster_view(&peers, &service.name, &server.name),
                     silence: self.health.connect_failure(&service.name, &server.name),
-                    connect_check_age_ms: self
-                        .health
-                        .connect_test_age(&service.name, &server.name)
-                        .map(milliseconds),
+                    connect_check_age_ms: last_result.filter(|_| check.is_none()).map(|it| it.age_ms),
+                    check,
+                    last_result,
                     health: decision.health,
                     backup: decision.cause == Cause::Backup,
                     deposed: decision.cause == Cause::Deposed,
