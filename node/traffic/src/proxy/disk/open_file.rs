@@ -2,13 +2,14 @@
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
 
 use crate::http::files::Medium;
 use crate::proxy::limits::capacity::DescriptorPermit;
 
 /// A file that counts against the descriptors for clients.
 pub(crate) struct OpenFile {
-    pub(crate) file: File,
+    pub(crate) file: Arc<File>,
     /// [`Medium::Other`] unless the worker has opened it itself.
     pub(super) medium: Medium,
     _permit: DescriptorPermit,
@@ -16,7 +17,7 @@ pub(crate) struct OpenFile {
 
 impl OpenFile {
     pub(crate) fn new(file: File, medium: Medium, permit: DescriptorPermit) -> Self {
-        Self { file, medium, _permit: permit }
+        Self { file: Arc::new(file), medium, _permit: permit }
     }
 
     /// A remote file system tells its server of each close, and the last close of a deleted file frees its blocks.

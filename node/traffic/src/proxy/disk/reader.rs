@@ -13,7 +13,7 @@ use super::splicer::Splicer;
 use crate::http::files::Medium;
 use crate::proxy::io::reactor::Token;
 use crate::proxy::io::slots::Key;
-use crate::proxy::io::splice::{FilledPipe, PipePool};
+use crate::proxy::io::splice::{PipePool, SplicedPart};
 
 /// The most that is read at a time, and so the memory of a slow receiver.
 const BLOCK: usize = 64 * 1024;
@@ -27,6 +27,9 @@ const SPLICE_MIN: u64 = 2 * BLOCK as u64;
 /// Up to this length, it costs less to prove that a part is cached than to have another thread splice it.
 const PROOF_MAX: usize = 256 * 1024;
 
+/// The most that is sent from memory at a time, so that a fast client does not keep the worker to itself.
+const PART_MAX: usize = 1024 * 1024;
+
 /// Its owner calls [`Reader::close`].
 pub(crate) struct Reader {
     directory: Arc<Path>,
@@ -38,7 +41,7 @@ pub(crate) struct Reader {
 
 /// The result of [`Reader::splice`].
 pub(crate) enum Spliced {
-    Filled(FilledPipe),
+    Filled(SplicedPart),
     /// The exchange will be woken.
     Waiting,
     /// The next part has to be read, with this limit.
@@ -109,7 +112,7 @@ impl Reader {
         Ok(Some(&buffer[..count]))
     }
 
-    /// Fills a pipe with the next part. Once it was written, [`Self::take_sent`] has to precede any other call.
+    /// Provides the next part without a copy. Once it was written, [`Self::take_sent`] has to precede any other call.
     /// `scratch` is overwritten.
     pub(crate) fn splice(
         &mut self,
@@ -123,14 +126,14 @@ impl Reader {
         }
         if !self.is_waiting() && !self.splicer.has_failed {
             let length = self.splicer.next_length(self.left());
-            let is_cached = self.is_cached(length, scratch);
-            if is_cached || self.left() >= SPLICE_MIN || self.splicer.has_slow_receiver() {
+            let offset = self.rest.start;
+            if self.is_cached(length, scratch) {
+                let file = Arc::clone(&self.open.file);
+                let part = SplicedPart::of_cached_file(file, offset, length.min(PART_MAX));
+                return Spliced::Filled(self.splicer.lend(part));
+            }
+            if self.left() >= SPLICE_MIN || self.splicer.has_slow_receiver() {
                 let Some(pipe) = pipes.acquire() else { return Spliced::Unavailable(CROWDED_BLOCK) };
-                let offset = self.rest.start;
-                if is_cached {
-                    let filled = self.splicer.lend(pipe.fill_from_file(&self.open.file, offset, length));
-                    return filled.map_or(Spliced::Unavailable(BLOCK), Spliced::Filled);
-                }
                 self.splicer.start(
                     pipe,
                     (Arc::clone(&self.open), offset, length),
@@ -156,7 +159,7 @@ impl Reader {
         }
     }
 
-    /// Advances by the bytes of the last pipe that were sent, and returns their number.
+    /// Advances by the bytes of the last part that were sent, and returns their number.
     pub(crate) fn take_sent(&mut self) -> u64 {
         let sent = self.splicer.take_sent() as u64;
         self.rest.start += sent;

@@ -8,15 +8,15 @@ use super::jobs::{Disk, Task};
 use super::open_file::OpenFile;
 use crate::proxy::io::reactor::Token;
 use crate::proxy::io::slots::Key;
-use crate::proxy::io::splice::{FilledPipe, Pipe};
+use crate::proxy::io::splice::{Pipe, SplicedPart};
 
-/// After a short write, the next pipe gets twice as much as the socket has taken, but at least this.
+/// After a short write, the next part has twice as much as the socket has taken, but at least this.
 const LENGTH_MIN: usize = 64 * 1024;
 
 #[derive(Default)]
 pub(super) struct Splicer {
-    task: Option<Task<Option<FilledPipe>>>,
-    /// The length of the pipe that was handed out last, and the part of it that was not sent.
+    task: Option<Task<Option<SplicedPart>>>,
+    /// The length of the part that was handed out last, and how much of it was not sent.
     lent: Option<(usize, Arc<AtomicUsize>)>,
     /// `None` while the socket takes all.
     length_max: Option<usize>,
@@ -34,7 +34,7 @@ impl Splicer {
         self.length_max.is_some()
     }
 
-    /// How much of the file's `rest` the next pipe should get.
+    /// How much of the file's `rest` the next part should have.
     pub(super) fn next_length(&self, rest: u64) -> usize {
         usize::try_from(rest).unwrap_or(usize::MAX).min(self.length_max.unwrap_or(usize::MAX))
     }
@@ -53,24 +53,26 @@ impl Splicer {
     }
 
     /// The pipe, once it is filled.
-    pub(super) fn take(&mut self) -> Option<FilledPipe> {
+    pub(super) fn take(&mut self) -> Option<SplicedPart> {
         let filled = self.task.as_ref()?.take()?;
         self.task = None;
-        self.lend(filled)
-    }
-
-    /// Hands out a pipe that has been filled, or records that this has failed.
-    pub(super) fn lend(&mut self, filled: Option<FilledPipe>) -> Option<FilledPipe> {
         self.has_failed = filled.is_none();
-        let (filled, unsent) = (filled?, Arc::<AtomicUsize>::default());
-        self.lent = Some((filled.length(), Arc::clone(&unsent)));
-        Some(filled.report_unsent(unsent))
+        Some(self.lend(filled?))
     }
 
-    /// The bytes of the last pipe that were sent. Each pipe counts once.
+    /// Hands out a part, which reports how much of it is sent.
+    pub(super) fn lend(&mut self, part: SplicedPart) -> SplicedPart {
+        let unsent = Arc::<AtomicUsize>::default();
+        self.lent = Some((part.length(), Arc::clone(&unsent)));
+        part.report_unsent(unsent)
+    }
+
+    /// The bytes of the last part that were sent. Each part counts once.
     pub(super) fn take_sent(&mut self) -> usize {
         let Some((length, unsent)) = self.lent.take() else { return 0 };
         let sent = length - unsent.load(Ordering::Relaxed);
+        // Even a full socket takes one byte into its pending output, so the file has ended.
+        self.has_failed |= sent == 0;
         if sent < length || self.length_max.is_some() {
             self.length_max = Some((2 * sent).max(LENGTH_MIN));
         }

@@ -123,7 +123,7 @@ impl Spool {
         self.share.bytes += length;
         let used = self.share.space.used.fetch_add(length, Ordering::Relaxed) + length;
         self.check_room(length, used, percent)?;
-        (&self.open.file).write_all(data)
+        self.open.file.as_ref().write_all(data)
     }
 
     /// Fails if a body of this length does not fit now. It would take the room of all others before it fails.

@@ -3,6 +3,7 @@
 //! A worker has few pipes. A direction of a relay borrows one after several reads in a row that nearly filled the buffer
 //! (tcp/relay/half.rs), and gives it back when it carries little or was idle for a tick. A direction that gets none
 //! goes on copying. An HTTP body borrows one only for a single read and write, from a socket or from a file.
+//! A part of a file that is known to be in memory needs none.
 
 use std::fs::File;
 use std::os::fd::OwnedFd;
@@ -10,7 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::buffer::spare_capacity;
-use rustix::io::{Errno, read, retry_on_intr};
+use rustix::fs::sendfile;
+use rustix::io::{Errno, pread, read, retry_on_intr};
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_getpipe_size, fcntl_setpipe_size, pipe_with, splice};
 
 use super::socket::Socket;
@@ -84,10 +86,11 @@ impl Pipe {
 
     /// Fills the empty pipe with references to a file's pages. Blocks on the disk. `None`: the file has ended, or its file
     /// system cannot do that.
-    pub(crate) fn fill_from_file(self, file: &File, mut offset: u64, limit: usize) -> Option<FilledPipe> {
+    pub(crate) fn fill_from_file(self, file: &File, mut offset: u64, limit: usize) -> Option<SplicedPart> {
         let filled =
             retry_on_intr(|| splice(file, Some(&mut offset), &self.input, None, limit.min(self.size), FLAGS));
-        Some(FilledPipe { pipe: self, length: filled.ok().filter(|length| *length > 0)?, unsent: None })
+        let length = filled.ok().filter(|length| *length > 0)?;
+        Some(SplicedPart { source: Source::Pipe(self), length, unsent: None })
     }
 
     /// Writes as many of the `held` bytes as the socket takes, possibly 0.
@@ -113,23 +116,37 @@ impl Pipe {
     }
 }
 
-/// A borrowed pipe with a piece of a body. Its owner calls [`FilledPipe::release`].
+/// A part of a body that reaches a socket without a copy. Its owner calls [`SplicedPart::release`].
 #[derive(Debug)]
-pub(crate) struct FilledPipe {
-    pipe: Pipe,
+pub(crate) struct SplicedPart {
+    source: Source,
     length: usize,
     /// See [`Self::report_unsent`].
     unsent: Option<Arc<AtomicUsize>>,
 }
 
-impl FilledPipe {
+#[derive(Debug)]
+enum Source {
+    Pipe(Pipe),
+    CachedFile { file: Arc<File>, offset: u64 },
+}
+
+impl SplicedPart {
+    /// A part of a file that can be read without blocking. Only for use with [`Self::report_unsent`].
+    pub(crate) fn of_cached_file(file: Arc<File>, offset: u64, length: usize) -> Self {
+        Self { source: Source::CachedFile { file, offset }, length, unsent: None }
+    }
+
     pub(crate) fn length(&self) -> usize {
         self.length
     }
 
     /// Sends as much as the socket takes.
     pub(crate) fn send(&mut self, to: &mut Socket) -> Result<(), Errno> {
-        self.length -= self.pipe.drain(to, self.length)?;
+        self.length -= match &mut self.source {
+            Source::Pipe(pipe) => pipe.drain(to, self.length)?,
+            Source::CachedFile { file, offset } => send_file(file, offset, self.length, to)?,
+        };
         Ok(())
     }
 
@@ -139,25 +156,51 @@ impl FilledPipe {
     }
 
     /// Appends what the socket has not taken to its pending output. If the rest is reported instead, that is one byte, with
-    /// which the stream waits for room as after any short write.
+    /// which the stream waits for room as after any short write. A file that has become shorter has no such byte.
     pub(crate) fn keep_rest(&mut self, pending: &mut Vec<u8>) -> Result<(), Errno> {
         if let Some(unsent) = &self.unsent {
             let mut byte = [0];
-            self.length -= retry_on_intr(|| read(&self.pipe.output, &mut byte))?;
-            pending.extend(byte);
+            let count = retry_on_intr(|| match &self.source {
+                Source::Pipe(pipe) => read(&pipe.output, &mut byte),
+                Source::CachedFile { file, offset } => pread(file, &mut byte, *offset),
+            })?;
+            self.length -= count;
+            pending.extend_from_slice(&byte[..count]);
             unsent.store(self.length, Ordering::Relaxed);
             return Ok(());
         }
+        let Source::Pipe(pipe) = &self.source else { unreachable!("the rest of a file is reported") };
         pending.reserve_exact(self.length);
         while self.length > 0 {
-            self.length -= retry_on_intr(|| read(&self.pipe.output, spare_capacity(pending)))?;
+            self.length -= retry_on_intr(|| read(&pipe.output, spare_capacity(pending)))?;
         }
         Ok(())
     }
 
     pub(crate) fn release(self, pool: &mut PipePool) {
-        pool.release(self.pipe, self.length == 0);
+        if let Source::Pipe(pipe) = self.source {
+            pool.release(pipe, self.length == 0);
+        }
     }
+}
+
+/// Sends up to `length` bytes, and advances `offset`. A short count does not show whether the socket is full or the file has
+/// ended, so only the next call can tell.
+fn send_file(file: &File, offset: &mut u64, length: usize, to: &mut Socket) -> Result<usize, Errno> {
+    to.prepare_send()?;
+    let mut sent = 0;
+    while sent < length {
+        match retry_on_intr(|| sendfile(to.fd(), file, Some(offset), length - sent)) {
+            Ok(0) => break,
+            Ok(count) => sent += count,
+            Err(Errno::AGAIN) => {
+                to.clear_writable();
+                break;
+            }
+            Err(error) => return Err(to.record_error(error)),
+        }
+    }
+    Ok(sent)
 }
 
 #[derive(Debug)]
@@ -183,10 +226,10 @@ impl PipePool {
 
     /// Borrows a pipe with at most `limit` bytes of a socket's input. `None` if there is no pipe or no data; the socket
     /// keeps an error for its next read.
-    pub(crate) fn fill(&mut self, from: &mut Socket, limit: usize) -> Option<FilledPipe> {
+    pub(crate) fn fill(&mut self, from: &mut Socket, limit: usize) -> Option<SplicedPart> {
         let pipe = self.acquire()?;
         if let Ok(Some(length @ 1..)) = pipe.fill_at_most(from, limit) {
-            return Some(FilledPipe { pipe, length, unsent: None });
+            return Some(SplicedPart { source: Source::Pipe(pipe), length, unsent: None });
         }
         self.release(pipe, true);
         None

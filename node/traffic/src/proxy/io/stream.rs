@@ -9,7 +9,7 @@ use rustix::net::sockopt::socket_domain;
 use super::buffers::{Buffers, Read};
 use super::reactor::Ready;
 use super::socket::Socket;
-use super::splice::{FilledPipe, PipePool};
+use super::splice::{PipePool, SplicedPart};
 use crate::tls::{Handshake, INPUT_LEN, ReadOutcome, Scratch, Session, TlsError};
 
 /// How long a handshake with a client or a server may take in all.
@@ -183,12 +183,12 @@ impl Stream {
         Ok(sent?)
     }
 
-    /// Writes `bytes` and then the content of `pipe`, without TLS. The part that the socket does not take is copied to the
+    /// Writes `bytes` and then `pipe`, without TLS. Whatever the socket does not take is copied to the
     /// pending output or dropped, so a slow peer holds no pipe. Returns the number of dropped bytes.
     pub(crate) fn write_spliced(
         &mut self,
         bytes: &[u8],
-        mut pipe: FilledPipe,
+        mut pipe: SplicedPart,
         pipes: &mut PipePool,
     ) -> Result<usize, StreamError> {
         let mut write = || {

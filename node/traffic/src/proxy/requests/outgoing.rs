@@ -1,7 +1,7 @@
 //! A request on its way to a server: the parts that are not sent yet, and those that a retry needs.
 
 use crate::http::message::{BodyLength, write_trailers};
-use crate::proxy::io::splice::FilledPipe;
+use crate::proxy::io::splice::SplicedPart;
 
 /// The longest body that is kept for a retry, unless it is buffered anyway.
 const REPLAY_MAX: u64 = 64 * 1024;
@@ -14,7 +14,7 @@ pub(super) struct Outgoing {
     /// The whole body so far, or only its unsent part once it exceeds [`REPLAY_MAX`].
     body: Vec<u8>,
     /// The next part of the body, in place of `body`. It is sent in the same turn.
-    spliced: Option<FilledPipe>,
+    spliced: Option<SplicedPart>,
     trailers: Vec<u8>,
     /// Whether `trailers` are still as the client has sent them. They may arrive before the request is routed.
     has_raw_trailers: bool,
@@ -74,7 +74,7 @@ impl Outgoing {
     }
 
     /// Adds a part that stays in the kernel, and that no retry can have.
-    pub(super) fn push_spliced(&mut self, pipe: FilledPipe) {
+    pub(super) fn push_spliced(&mut self, pipe: SplicedPart) {
         debug_assert!(self.unsent_length() == 0, "the parts keep their order");
         self.received += pipe.length() as u64;
         self.spliced = Some(pipe);
@@ -82,7 +82,7 @@ impl Outgoing {
     }
 
     /// Removes the spliced part, which counts as sent.
-    pub(super) fn take_spliced(&mut self) -> Option<FilledPipe> {
+    pub(super) fn take_spliced(&mut self) -> Option<SplicedPart> {
         self.spliced.take().inspect(|pipe| self.sent.bytes += pipe.length() as u64)
     }
 
@@ -155,7 +155,7 @@ impl Outgoing {
 
     /// The bytes of the body that no transport has got yet.
     pub(super) fn unsent_length(&self) -> usize {
-        self.unsent_data().len() + self.spliced.as_ref().map_or(0, FilledPipe::length)
+        self.unsent_data().len() + self.spliced.as_ref().map_or(0, SplicedPart::length)
     }
 
     /// The trailers, if the end follows the unsent data and is not sent itself.

@@ -3,7 +3,7 @@
 //! Heads cross it as the text of HTTP/1.1, bodies as plain data, and trailers as field lines.
 
 use crate::http::message::BodyLength;
-use crate::proxy::io::splice::FilledPipe;
+use crate::proxy::io::splice::SplicedPart;
 
 /// The client's side: takes the response of one exchange.
 pub(crate) trait ResponseSink {
@@ -18,7 +18,7 @@ pub(crate) trait ResponseSink {
     fn data(&mut self, data: &[u8]);
 
     /// Takes data that stays in the kernel, if the sink does not need the bytes. Only the end may follow in that advance.
-    fn pipe(&mut self) -> Option<&mut Option<FilledPipe>> {
+    fn pipe(&mut self) -> Option<&mut Option<SplicedPart>> {
         None
     }
 

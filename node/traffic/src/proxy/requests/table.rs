@@ -19,7 +19,7 @@ use crate::plan::{Plan, ServerState, ServicePlan};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::cursor::Cursor;
 use crate::proxy::io::slots::{Key, Slots};
-use crate::proxy::io::splice::FilledPipe;
+use crate::proxy::io::splice::SplicedPart;
 use crate::proxy::pool::Pool;
 use crate::proxy::reporting::failures::Failed;
 use crate::proxy::reporting::{events, outcomes};
@@ -75,7 +75,7 @@ impl ExchangeTable {
     }
 
     /// Like [`Self::send_body`]. The exchange has to be advanced next, which returns the pipe to its pool.
-    pub(crate) fn send_spliced(&mut self, id: ExchangeId, pipe: FilledPipe) {
+    pub(crate) fn send_spliced(&mut self, id: ExchangeId, pipe: SplicedPart) {
         if let Some(exchange) = self.unfinished(id) {
             exchange.outgoing().push_spliced(pipe);
         }

@@ -9,7 +9,7 @@ use super::sink::{Progress, ResponseHead, ResponseSink};
 use super::transaction::{Step, Transaction};
 use crate::http::compression::{Coding, Compressors, Encoder, Negotiation};
 use crate::http::message::BodyLength;
-use crate::proxy::io::splice::FilledPipe;
+use crate::proxy::io::splice::SplicedPart;
 use crate::proxy::worker_local::WorkerLocal;
 
 /// The most input at a time, so that other clients get their turn.
@@ -116,7 +116,7 @@ impl<S: ResponseSink> ResponseSink for Compressing<'_, S> {
         }
     }
 
-    fn pipe(&mut self) -> Option<&mut Option<FilledPipe>> {
+    fn pipe(&mut self) -> Option<&mut Option<SplicedPart>> {
         self.client.pipe().filter(|_| !self.stage.may_compress)
     }
 

@@ -9,7 +9,7 @@ use super::{Broken, Transport};
 use crate::http::message::Part;
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Ready;
-use crate::proxy::io::splice::{FilledPipe, PipePool};
+use crate::proxy::io::splice::{PipePool, SplicedPart};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::pool::Pool;
 use crate::proxy::requests::outgoing::Outgoing;
@@ -103,7 +103,7 @@ impl Transport for AnyTransport {
         delegate!(self.takes_spliced())
     }
 
-    fn splice(&mut self, limit: usize, pipes: &mut PipePool) -> Option<(FilledPipe, bool)> {
+    fn splice(&mut self, limit: usize, pipes: &mut PipePool) -> Option<(SplicedPart, bool)> {
         delegate!(self.splice(limit, pipes))
     }
 

@@ -9,7 +9,7 @@ use crate::plan::ServicePlan;
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
-use crate::proxy::io::splice::{FilledPipe, PipePool};
+use crate::proxy::io::splice::{PipePool, SplicedPart};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::pool::Pool;
 use crate::proxy::pool::finishing::{Afterwards, Finishing};
@@ -218,7 +218,7 @@ impl Transport for FastCgiServer {
         false
     }
 
-    fn splice(&mut self, _: usize, _: &mut PipePool) -> Option<(FilledPipe, bool)> {
+    fn splice(&mut self, _: usize, _: &mut PipePool) -> Option<(SplicedPart, bool)> {
         None
     }
 

@@ -9,7 +9,7 @@ use crate::http::message::{
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
-use crate::proxy::io::splice::{FilledPipe, PipePool, SPLICE_MIN};
+use crate::proxy::io::splice::{PipePool, SPLICE_MIN, SplicedPart};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::pool::idle::{Idle, Scope, Standing};
 use crate::proxy::pool::{Pool, is_quiet};
@@ -201,7 +201,7 @@ impl Transport for Http1Server {
         self.can_splice() && self.sending == Sending::Partial && self.stream.pending() == 0
     }
 
-    fn splice(&mut self, limit: usize, pipes: &mut PipePool) -> Option<(FilledPipe, bool)> {
+    fn splice(&mut self, limit: usize, pipes: &mut PipePool) -> Option<(SplicedPart, bool)> {
         debug_assert!(self.can_splice(), "the client would get TLS records");
         let rest = self.reader.known_rest()?;
         if rest < SPLICE_MIN || !self.stream.may_have_input() {

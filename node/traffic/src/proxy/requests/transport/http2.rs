@@ -6,7 +6,7 @@ use crate::http2::{Body, Error, Stream};
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::{Ready, Token};
 use crate::proxy::io::slots::Key;
-use crate::proxy::io::splice::{FilledPipe, PipePool};
+use crate::proxy::io::splice::{PipePool, SplicedPart};
 use crate::proxy::io::stream;
 use crate::proxy::limits::window_growth::WindowGrowth;
 use crate::proxy::pool::Pool;
@@ -160,7 +160,7 @@ impl Transport for Http2Server {
         false
     }
 
-    fn splice(&mut self, _: usize, _: &mut PipePool) -> Option<(FilledPipe, bool)> {
+    fn splice(&mut self, _: usize, _: &mut PipePool) -> Option<(SplicedPart, bool)> {
         None
     }
 

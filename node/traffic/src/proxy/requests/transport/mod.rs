@@ -13,7 +13,7 @@ use super::transaction::Transaction;
 use crate::http::message::Part;
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Ready;
-use crate::proxy::io::splice::{FilledPipe, PipePool};
+use crate::proxy::io::splice::{PipePool, SplicedPart};
 use crate::proxy::io::stream::Stream;
 use crate::proxy::pool::Pool;
 use crate::proxy::worker_local::WorkerLocal;
@@ -80,7 +80,7 @@ pub(super) trait Transport {
 
     /// Moves at most `limit` bytes of a body of known length into a pipe, and returns whether they are its last.
     /// After `None`, [`Transport::receive`] finds the data, the end of stream or the error, if there is any.
-    fn splice(&mut self, limit: usize, pipes: &mut PipePool) -> Option<(FilledPipe, bool)>;
+    fn splice(&mut self, limit: usize, pipes: &mut PipePool) -> Option<(SplicedPart, bool)>;
 
     /// Ends the attempt after a complete response from the server at `position`.
     fn release(

@@ -19,7 +19,7 @@ use crate::http2::starts_with_preface;
 use crate::proxy::io::buffers::Buffers;
 use crate::proxy::io::reactor::Ready;
 use crate::proxy::io::slots::Key;
-use crate::proxy::io::splice::{FilledPipe, SPLICE_MIN};
+use crate::proxy::io::splice::{SPLICE_MIN, SplicedPart};
 use crate::proxy::io::stream::StreamError;
 use crate::proxy::reporting::events;
 use crate::proxy::reporting::stage::{Close, Step, Termination};
@@ -32,8 +32,9 @@ use crate::proxy::worker_local::reconnect::IdleTime;
 
 /// Rounds of reading and writing before the other connections of the worker get their turn.
 const ROUNDS_PER_TURN: usize = 8;
-/// The most that is read outside of a body, and so the most that a connection stores of pipelined requests.
-const HEAD_READ: usize = 64 * 1024;
+/// The most that is read outside of a body, and so the most that a connection stores of pipelined requests. A longer read would
+/// copy more of an upload that could be spliced.
+const HEAD_READ: usize = 16 * 1024;
 
 #[derive(Default)]
 pub(super) struct Http1Client {
@@ -469,7 +470,7 @@ impl Http1Client {
         let is_last = progress == Progress::Complete && (framing.is_last || body.is_some());
         let mut written = Ok(());
         if !out.is_empty() || spliced.is_some() || is_last {
-            client.bytes_out += (out.len() + spliced.as_ref().map_or(0, FilledPipe::length)) as u64;
+            client.bytes_out += (out.len() + spliced.as_ref().map_or(0, SplicedPart::length)) as u64;
             written = match spliced {
                 Some(pipe) => client
                     .stream

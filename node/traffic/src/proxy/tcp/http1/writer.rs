@@ -1,7 +1,7 @@
 //! Writes a response for an HTTP/1 client: its framing, and whether the connection stays open.
 
 use crate::http::message::{BodyLength, RequestFacts, write_chunk, write_last_chunk};
-use crate::proxy::io::splice::FilledPipe;
+use crate::proxy::io::splice::SplicedPart;
 use crate::proxy::requests::sink::{ClientReuse, ResponseHead, ResponseSink};
 
 /// The state of one response between the turns of its connection.
@@ -24,7 +24,7 @@ pub(super) struct Writer<'a> {
     pub(super) framing: &'a mut Framing,
     pub(super) out: &'a mut Vec<u8>,
     /// Data that follows `out`.
-    pub(super) spliced: Option<FilledPipe>,
+    pub(super) spliced: Option<SplicedPart>,
     pub(super) is_tls: bool,
     /// 0 while earlier output still waits for the client.
     pub(super) capacity: usize,
@@ -76,7 +76,7 @@ impl ResponseSink for Writer<'_> {
         if self.framing.is_chunked { write_chunk(data, self.out) } else { self.out.extend_from_slice(data) }
     }
 
-    fn pipe(&mut self) -> Option<&mut Option<FilledPipe>> {
+    fn pipe(&mut self) -> Option<&mut Option<SplicedPart>> {
         (!self.is_tls && !self.framing.is_chunked).then_some(&mut self.spliced)
     }
 

@@ -1,4 +1,4 @@
-//! Large files without TLS, which reach their clients through pipes.
+//! Large files without TLS, which reach their clients without a copy.
 
 use std::fs::File;
 
@@ -59,20 +59,26 @@ fn files_and_ranges_arrive_whole_after_short_writes_and_are_counted_once() {
 
 #[test]
 fn a_file_that_shrinks_resets_its_client() {
-    let (stand, folder, _) = site();
-    let mut client = slow_client(&stand, &get(""));
-    assert_eq!(client.head().status(), 200);
-    File::options()
-        .write(true)
-        .open(folder.path().join("big.bin"))
-        .unwrap()
-        .set_len(LENGTH as u64 - 1_000_000)
-        .unwrap();
-    assert!(client.until_reset().len() < LENGTH);
-    assert_eq!(
-        ["got an incomplete response", "has become shorter"].map(|text| stand.events_with(text)),
-        [1, 1]
-    );
+    for folder in [tempfile::tempdir(), tempfile::tempdir_in("/dev/shm")] {
+        let (stand, folder, _) = site_in(folder.unwrap());
+        let mut client = slow_client(&stand, "");
+        // After this request, the worker knows the file system, and opens the file itself.
+        client.send(&get("Range: bytes=0-0\r\n"));
+        assert_eq!(client.message().status(), 206);
+        client.send(&get(""));
+        assert_eq!(client.head().status(), 200);
+        File::options()
+            .write(true)
+            .open(folder.path().join("big.bin"))
+            .unwrap()
+            .set_len(LENGTH as u64 - 1_000_000)
+            .unwrap();
+        assert!(client.until_reset().len() < LENGTH);
+        assert_eq!(
+            ["got an incomplete response", "has become shorter"].map(|text| stand.events_with(text)),
+            [1, 1]
+        );
+    }
 }
 
 #[test]
