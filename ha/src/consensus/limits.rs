@@ -93,7 +93,7 @@ pub const READ_BODY_TIMEOUT: Duration = Duration::from_secs(50);
 /// Connecting, and each step of the greeting, takes at most this long.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Sent bytes that are not acknowledged for this long end the connection (TCP_USER_TIMEOUT).
+/// A connection ends about this long after the peer has stopped acknowledging (TCP_USER_TIMEOUT).
 pub const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The first pause before reconnecting. It doubles after each failure.

@@ -30,8 +30,8 @@ use super::frame::{
 use super::join::admit;
 use super::keeper;
 use super::limits::{
-    CONNECTIONS_PER_PEER, HANDSHAKE_TIMEOUT, READ_BODY_TIMEOUT, READ_IDLE_TIMEOUT, RECONNECT_FIRST,
-    UNACKNOWLEDGED_TIMEOUT, UNKNOWN_CONNECTIONS_MAX,
+    CONNECTIONS_PER_PEER, HANDSHAKE_TIMEOUT, HEARTBEAT_TICKS, READ_BODY_TIMEOUT, READ_IDLE_TIMEOUT,
+    RECONNECT_FIRST, TICK, UNACKNOWLEDGED_TIMEOUT, UNKNOWN_CONNECTIONS_MAX,
 };
 use super::link::{Bytes, Link, accept};
 use super::paths::addresses_of;
@@ -331,7 +331,9 @@ pub(super) fn record(shared: &Shared, severity: Severity, what: String, why: &st
 
 pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    SockRef::from(stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIMEOUT))
+    // At rest, the first frame after a failure may be sent one heartbeat later.
+    let heartbeat = TICK * HEARTBEAT_TICKS as u32;
+    SockRef::from(stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIMEOUT.saturating_sub(heartbeat)))
 }
 
 /// Kind and length of a frame from its header.
