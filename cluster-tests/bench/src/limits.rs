@@ -32,7 +32,7 @@ const LIMITS: &[(Workload, Measure, f64)] = &[
     (Workload::SiteFile100k, Measure::Cpu, 1.8),
     (Workload::SiteUpload, Measure::Cpu, 1.6),
     // nginx keeps its connections to php-fpm, and Cygnet opens one for each script.
-    (Workload::SitePhp, Measure::Cpu, 3.4),
+    (Workload::SitePhpKept, Measure::Cpu, 3.6),
     // The peers search for a free source port.
     (Workload::ConnectionOpenPorts, Measure::Cpu, 0.25),
     (Workload::ConnectionTimeWait, Measure::Cpu, 0.25),

@@ -93,6 +93,8 @@ pub(crate) enum Workload {
     SiteFileLargeTls,
     /// A small script behind `fallback`, with php-fpm, on 16 connections.
     SitePhp,
+    /// The same, while nginx keeps its connections to php-fpm.
+    SitePhpKept,
     /// Uploads of 1 MiB on eight connections.
     SiteUpload,
     /// Messages of 120 bytes and their echoes, on 64 WebSockets.
@@ -228,7 +230,7 @@ impl Workload {
             Self::SiteFile100k => (With(Feature::Files), Tcp, Kept, 64, FILE_100K),
             Self::SiteFileLarge => (With(Feature::Files), Tcp, Kept, 16, FILE_1M),
             Self::SiteFileLargeTls => (With(Feature::Files), TLS, Kept, 16, FILE_1M),
-            Self::SitePhp => (With(Feature::Php), Tcp, Kept, 16, SCRIPT),
+            Self::SitePhp | Self::SitePhpKept => (With(Feature::Php), Tcp, Kept, 16, SCRIPT),
             Self::SiteUpload => (With(Feature::Upload), Tcp, Kept, 8, UPLOAD),
             Self::SiteWebsocket => (With(Feature::WebSocket), Tcp, Kept, 64, WEBSOCKET_MESSAGE),
             Self::SiteGrpc => (With(Feature::Grpc), Http2(8), Kept, 16, GRPC_MESSAGE),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
-use cygnet_http3_client::{self as http3, Connection, Connector, StreamId};
+use cygnet_http3_client::{self as http3, Connection, ConnectionError, Connector, StreamId};
 
 use super::http2::PAGE_REQUESTS;
 use super::ready::Ready;
@@ -27,6 +27,14 @@ fn encode(request: &Request) -> Bytes {
 
 fn start(connector: &Connector) -> Result<Connection> {
     Ok(connector.start(Ipv4Addr::UNSPECIFIED.into(), FRONT.parse()?, cygnet_lab::identity::NAME)?)
+}
+
+/// The client sends a reserved transport parameter with a random ID (RFC 9000 section 18.1). nginx reads only 16 bits of an
+/// ID, and so takes it for a known parameter once in some thousand handshakes.
+fn has_refused_parameters(error: &http3::Error) -> bool {
+    const TRANSPORT_PARAMETER_ERROR: u64 = 0x08;
+    matches!(error, http3::Error::Lost(ConnectionError::ConnectionClosed(close))
+        if u64::from(close.error_code) == TRANSPORT_PARAMETER_ERROR)
 }
 
 pub(super) struct Http3Load {
@@ -75,8 +83,13 @@ impl Http3Load {
             self.clients[number] = Some(self.connect(number)?);
         }
         let Some(Client { connection, in_flight }) = &mut self.clients[number] else { return Ok(()) };
-        if connection.step(Connection::established).transpose()?.is_none() {
-            return Ok(());
+        match connection.step(Connection::established) {
+            None => return Ok(()),
+            Some(Err(error)) if has_refused_parameters(&error) => {
+                self.clients[number] = Some(self.connect(number)?);
+                return Ok(());
+            }
+            Some(result) => result?,
         }
         let before = done.operations;
         for (id, sent) in std::mem::take(in_flight) {

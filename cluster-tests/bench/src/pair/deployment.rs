@@ -31,6 +31,8 @@ const PEER_SETTLE_TIME: Duration = Duration::from_millis(5_500);
 const TIME_WAIT: Duration = Duration::from_secs(60);
 /// Long enough to fill the pools.
 const WARM_UP: Duration = Duration::from_millis(300);
+/// Cygnet reuses a connection for a POST only once its server has left one open for 3 s.
+const UPLOAD_WARM_UP: Duration = Duration::from_secs(4);
 
 pub(super) struct Deployment {
     workload: Workload,
@@ -94,10 +96,13 @@ impl Deployment {
 
     pub(super) fn warm_up(&mut self) -> Result<()> {
         self.load = load::open(self.workload, &self.request)?;
-        // A burst is meant to find no connection in TIME_WAIT, and each takes as long as a round.
-        if self.workload != Workload::Burst {
-            self.load.run(Until::Time(WARM_UP))?;
-        }
+        let time = match self.workload {
+            // A burst is meant to find no connection in TIME_WAIT, and each takes as long as a round.
+            Workload::Burst => return Ok(()),
+            Workload::SiteUpload => UPLOAD_WARM_UP,
+            _ => WARM_UP,
+        };
+        self.load.run(Until::Time(time))?;
         Ok(())
     }
 

@@ -116,6 +116,10 @@ fn site(setup: &Setup) -> String {
     };
     let feature = setup.workload.feature().map(|it| it.nginx_locations(setup)).unwrap_or_default();
     let feature_upstream = match setup.workload.feature() {
+        // With `keepalive`, nginx would pool the connections that php-fpm is about to close.
+        Some(feature) if setup.workload == Workload::SitePhp => {
+            format!("    upstream feature {{ server {}; }}\n", feature.nginx_server(setup))
+        }
         Some(feature) => format!(
             "    upstream feature {{ server {}; keepalive 1024; keepalive_requests 1000000000; }}\n",
             feature.nginx_server(setup)

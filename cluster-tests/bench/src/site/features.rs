@@ -12,6 +12,7 @@ use crate::origin::{self, Document};
 use crate::peers::Setup;
 use crate::request::Request;
 use crate::sandbox::FEATURE_SERVER;
+use crate::workload::Workload;
 
 // The site's usual servers have none of these paths, so only the feature's rule can lead to the right response.
 pub(crate) const FILE_512: Document = Document { path: "/files/page", ..origin::PAGE };
@@ -99,8 +100,9 @@ impl Feature {
             Self::Files => format!("location /files/ {{ alias {folder}/www/; sendfile on; tcp_nopush on; }}"),
             Self::Php => format!(
                 "location /app/ {{ root {folder}; try_files $uri /app/index.php$is_args$args; }}
-                location = /app/index.php {{ root {folder}; include /etc/nginx/fastcgi.conf; fastcgi_keep_conn on;
-                    fastcgi_pass feature; }}"
+                location = /app/index.php {{ root {folder}; include /etc/nginx/fastcgi.conf; fastcgi_keep_conn {};
+                    fastcgi_pass feature; }}",
+                if setup.workload == Workload::SitePhpKept { "on" } else { "off" }
             ),
             Self::Gzip => format!(
                 "location /text {{ gzip on; gzip_vary on; gzip_types text/plain; gzip_comp_level {NGINX_GZIP_LEVEL};
