@@ -329,7 +329,7 @@ fn remove(name: &str, yes: bool, force: bool, session: &mut Session<'_>) -> Comm
     let is_here = known.members.iter().any(|member| member.here && member.name == name);
     let which = if is_here { ", this node," } else { "" };
     let question = format!(
-        "{name}{which} leaves for good; of the {left} voters that remain, {} must agree to each change. Remove it?",
+        "{name}{which} leaves for good; each change then needs {} of {left} votes. Remove it?",
         left / 2 + 1
     );
     session.confirm(yes, &question)?;
