@@ -220,6 +220,20 @@ fn a_members_own_files_are_no_fresh_checkout_and_an_update_fetches_them() {
 }
 
 #[test]
+fn an_update_names_a_file_that_was_written_before_the_first_update() {
+    let node = started();
+    let own = Path::new(OWN);
+    succeeds(&node, "job", APPLY, &check_out(&node.path("job"), &site(&node), &["anna", "bob"]));
+    fs::write(node.path("users"), users(&["anna"])).unwrap();
+    let first = config(&node, "anna", "update", own);
+    assert!(!first.ok() && format!("{first:?}").contains("move it away"), "{first:?}");
+
+    fs::remove_file(node.path("users")).unwrap();
+    succeeds(&node, "anna", "update", own);
+    assert_eq!(fs::read_to_string(node.path("users")).unwrap(), users(&["anna", "bob"]));
+}
+
+#[test]
 fn an_update_writes_no_file_that_only_the_cluster_has_named() {
     let node = started();
     let ours = check_out(&node.path("ours"), &site(&node), &["anna"]);

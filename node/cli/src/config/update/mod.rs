@@ -12,7 +12,7 @@ use cygnet_base::names::listed;
 use cygnet_config::model::SharedFile;
 use cygnet_config::shared_files::rewrite;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::operations::configuration::merge::{lines, text};
+use cygnet_daemon::operations::configuration::merge::{digest_of, lines, text};
 use cygnet_daemon::operations::configuration::shared_files::sources;
 use cygnet_daemon::operations::configuration::source::{Source, as_source, file_source};
 use cygnet_daemon::operations::configuration::status::shell_word;
@@ -136,6 +136,7 @@ impl Plan {
                     self.digests.insert(name.clone(), Some(digest.clone()));
                     // A file that the copy has never named is not its source.
                     if exists {
+                        self.left.extend(why_in_the_way(&path, &directory, digest));
                         continue;
                     }
                 }
@@ -203,6 +204,17 @@ fn is_plain(path: &Path, directory: &Path) -> bool {
         |part| matches!(part, Component::Normal(name) if !name.as_encoded_bytes().starts_with(b"."));
     path.strip_prefix(directory).is_ok_and(|below| below.components().all(is_visible))
         && path.extension().is_none_or(|extension| !extension.eq_ignore_ascii_case("toml"))
+}
+
+/// Describes a file of the copy's directory that has the name of a shared file, but another content.
+fn why_in_the_way(path: &Path, directory: &Path, digest: &str) -> Option<String> {
+    let differs = is_plain(path, directory) && sources::read(path).is_ok_and(|it| digest_of(&it) != digest);
+    differs.then(|| {
+        format!(
+            "{} is not the cluster's file of that name: move it away, run `cygnet config update` again, and repeat your edit",
+            path.display()
+        )
+    })
 }
 
 fn why_left(path: &Path, updated: &UpdatedFile, digest: &str) -> String {

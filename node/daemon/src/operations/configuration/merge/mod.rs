@@ -7,6 +7,7 @@ pub mod text;
 use cygnet_config::model::SharedFile;
 
 /// Identifies a content.
-pub(super) fn digest_of(content: &[u8]) -> String {
+#[must_use]
+pub fn digest_of(content: &[u8]) -> String {
     data_encoding::HEXLOWER.encode(&openssl::sha::sha256(content)[..SharedFile::DIGEST_DIGITS / 2])
 }
