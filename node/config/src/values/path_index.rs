@@ -3,7 +3,7 @@
 //! A rule is filed under each text with which its paths can begin, in lower case. That only selects candidates: the
 //! caller still tests their conditions. So the index needs to keep just a hash of each text.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use super::literals::Stem;
 use crate::model::Conditions;
@@ -14,7 +14,7 @@ pub struct PathIndex {
     /// Each group is in ascending order.
     groups: HashMap<TextHash, Vec<usize>>,
     /// The different lengths of the texts, in ascending order.
-    lengths: Box<[usize]>,
+    lengths: Vec<usize>,
 }
 
 /// FNV-1a, which a path extends byte by byte.
@@ -35,21 +35,28 @@ impl TextHash {
 impl PathIndex {
     /// `rules` are in ascending order.
     pub fn new<'c>(rules: impl IntoIterator<Item = (usize, &'c Conditions)>) -> Self {
-        let mut groups = HashMap::<TextHash, Vec<usize>>::new();
-        let mut lengths = BTreeSet::new();
+        let mut index = Self::default();
         for (position, when) in rules {
             for stem in Stem::each_of(when) {
-                let group = groups.entry(TextHash::EMPTY.extend(stem.as_bytes())).or_default();
-                if group.last() != Some(&position) {
-                    group.push(position);
-                }
-                lengths.insert(stem.as_bytes().len());
+                index.insert(stem.as_bytes(), position);
             }
         }
-        Self { groups, lengths: lengths.into_iter().collect() }
+        index
     }
 
-    /// The rules that may match a path. They have no order, and one may come twice.
+    /// Files a rule under a text with which its paths can begin. Rules must come in ascending order.
+    pub fn insert(&mut self, text: &[u8], position: usize) {
+        let group = self.groups.entry(TextHash::EMPTY.extend(text)).or_default();
+        debug_assert!(group.last().is_none_or(|last| *last <= position), "rules come in ascending order");
+        if group.last() != Some(&position) {
+            group.push(position);
+        }
+        if let Err(at) = self.lengths.binary_search(&text.len()) {
+            self.lengths.insert(at, text.len());
+        }
+    }
+
+    /// The rules that may match a path. Those with shorter texts come first, and one may come twice.
     pub fn candidates(&self, path: &[u8]) -> impl Iterator<Item = usize> {
         self.groups(path).flatten().copied()
     }
@@ -78,6 +85,8 @@ impl PathIndex {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
     use crate::model::Listed;
 

@@ -3,13 +3,13 @@
 //! The steps are run on all requests at once: each condition splits the requests into two cases, and each case that
 //! reaches an end becomes a rule with all that it has collected on its way.
 
-use cygnet_config::RULES_MAX;
+use cygnet_config::{PathIndex, RULES_MAX};
 
 use super::policies::Policy;
 use super::predicate::{Pattern, Test};
 use super::rewrite::Rewrite;
 use crate::draft::edits::{self, Edit};
-use crate::draft::prefixes::PrefixIndex;
+use crate::draft::prefixes;
 use crate::haproxy::users::Login;
 use crate::report::Directive;
 
@@ -181,17 +181,21 @@ impl Case {
     }
 
     /// Enters the case under one of its tests, which each case that it covers must imply.
-    fn enter(&self, index: &mut PrefixIndex, position: usize) {
+    fn enter(&self, index: &mut PathIndex, position: usize) {
         match self.required.iter().max_by_key(|test| test.field.has_path()) {
-            Some(test) => test.patterns.iter().for_each(|pattern| index.insert(&pattern.prefix(), position)),
-            None => index.insert("", position),
+            Some(test) => {
+                for pattern in &test.patterns {
+                    index.insert(pattern.prefix().as_bytes(), position);
+                }
+            }
+            None => index.insert(b"", position),
         }
     }
 
     /// The positions of the entered cases that may cover this one.
-    fn look_up(&self, index: &PrefixIndex) -> Vec<usize> {
+    fn look_up(&self, index: &PathIndex) -> Vec<usize> {
         let known = self.required.iter().chain(&self.implied);
-        index.matching(known.filter_map(|test| test.patterns.first()).map(Pattern::prefix))
+        prefixes::candidates(index, known.filter_map(|test| test.patterns.first()).map(Pattern::prefix))
     }
 
     /// Adds a test. Returns `false`, and changes nothing, if a rule cannot have it beside the others.
@@ -246,14 +250,14 @@ struct Cursor {
 struct Walker<'a> {
     steps: &'a [Step],
     decision: Decision,
-    index: PrefixIndex,
+    index: PathIndex,
     comparisons: usize,
 }
 
 /// Compiles steps whose jumps all lead forward. Requests that pass the last step get status 503.
 pub(crate) fn decide(steps: &[Step]) -> Result<Decision, TooComplex> {
     let mut walker =
-        Walker { steps, decision: Decision::default(), index: PrefixIndex::default(), comparisons: 0 };
+        Walker { steps, decision: Decision::default(), index: PathIndex::default(), comparisons: 0 };
     walker.walk(Cursor::default(), 0)?;
     let mut decision = walker.decision;
     simplify(&mut decision.rules);
@@ -391,7 +395,7 @@ fn simplify(rules: &mut Vec<Rule>) {
         }
     }
     // A merged rule can hide a later one.
-    let mut index = PrefixIndex::default();
+    let mut index = PathIndex::default();
     for rule in kept.into_iter().rev() {
         if !rule.case.look_up(&index).into_iter().any(|earlier| rules[earlier].case.covers(&rule.case)) {
             rule.case.enter(&mut index, rules.len());

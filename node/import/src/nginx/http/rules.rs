@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use cygnet_config::RULES_MAX;
+use cygnet_config::{PathIndex, RULES_MAX};
 
 use super::auth::Auth;
 use super::conditions::{Conditions, Test};
@@ -10,7 +10,7 @@ use super::headers::RequestHeaders;
 use super::patterns::{PathTest, Pattern};
 use super::policies::Effect;
 use crate::draft::edits::Edit;
-use crate::draft::prefixes::PrefixIndex;
+use crate::draft::prefixes;
 use crate::draft::{Table, Value};
 use crate::report::{Directive, Notes};
 
@@ -140,7 +140,7 @@ fn keep_case(when: &Conditions, rule: &mut Table) {
 #[derive(Default)]
 pub(super) struct Rules {
     all: Vec<Rule>,
-    index: PrefixIndex,
+    index: PathIndex,
 }
 
 impl Deref for Rules {
@@ -159,14 +159,15 @@ impl DerefMut for Rules {
 
 impl Rules {
     pub(super) fn push(&mut self, rule: Rule) {
-        self.index.insert(&rule.when.prefixes().max_by_key(String::len).unwrap_or_default(), self.all.len());
+        let prefix = rule.when.prefixes().max_by_key(String::len).unwrap_or_default();
+        self.index.insert(prefix.as_bytes(), self.all.len());
         self.all.push(rule);
     }
 
     /// The rules that take all requests which meet these conditions.
     fn covering(&self, when: &Conditions) -> impl Iterator<Item = &Rule> {
-        let candidates = self.index.matching(when.prefixes()).into_iter().map(|position| &self.all[position]);
-        candidates.filter(|rule| rule.when.covers(when))
+        let candidates = prefixes::candidates(&self.index, when.prefixes());
+        candidates.into_iter().map(|position| &self.all[position]).filter(|rule| rule.when.covers(when))
     }
 
     /// Whether no request gets past these rules.
