@@ -116,6 +116,33 @@ fn a_preferred_node_waits_for_its_path_test_after_a_start_and_after_a_drain() ->
     })
 }
 
+#[test]
+fn a_switchover_waits_for_the_path_test_of_its_target_and_follows_the_result() -> Result<()> {
+    enter::lab(|| {
+        let all = CygnetPair::start(&ClusterSettings { preempt: false, ..ClusterSettings::default() })?;
+        let (lb1, lb2) = (all.node("lb1")?, all.node("lb2")?);
+        let begin_checks = |rules: &str| {
+            lb2.json(&["node", "drain", "--yes"])?;
+            wait_for(lb1, &["lb2 is not ready: drained"])?;
+            firewall("lb2", "input", rules)?;
+            lb2.json(&["node", "ready"])?;
+            wait::until(LIMIT, "lb2 to stand by", || {
+                Ok((lb1.get("/v1/why")?["rankings"]["www"]["peers"][0]["node"] == "lb2").then_some(()))
+            })
+        };
+        wait_for(lb1, &["OK ", "probes: verified lb1", "ago, lb2"])?;
+
+        begin_checks(CLOSE)?;
+        is_refused(lb1, &["switchover", "--yes"], "lb2 drops TCP to 192.0.2.100:80")?;
+        firewall("lb2", "input", "accept")?;
+        wait_for(lb1, &["OK ", "active=lb1"])?;
+
+        begin_checks("accept")?;
+        lb1.json(&["switchover", "--yes"])?;
+        all.holder_is("lb2")
+    })
+}
+
 /// A known limit: only attempts to connect count as a stall.
 #[test]
 fn dropped_responses_move_the_address_only_when_a_client_tries_to_connect() -> Result<()> {

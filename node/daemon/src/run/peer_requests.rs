@@ -87,6 +87,7 @@ impl PeerRequests {
             PeerRequest::RelayedSwitchOver(relayed) => {
                 Ok(PeerResponse::RelayedSwitchOver(switchover::relay::serve(&**switchover, relayed).await))
             }
+            PeerRequest::Report => Ok(PeerResponse::Report(Box::new(switchover.status.report()))),
             PeerRequest::VerifyAssignments(vips) => {
                 Ok(PeerResponse::AssignmentsVerified(hooks.verify_before_move(&vips).await))
             }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use cygnet_base::events::Event;
 use cygnet_base::vip::RouteView;
-use cygnet_ha::vip::ranking::fitness::{Check, CheckResult};
+use cygnet_ha::vip::ranking::fitness::{Check, CheckResult, CheckState};
 use cygnet_ha::vip::{Role, TakeoverView, VipView};
 use serde::{Deserialize, Serialize};
 
@@ -250,6 +250,11 @@ impl NodeReport {
     pub(crate) fn takeover_of(views: &[VipView]) -> BTreeMap<String, TakeoverView> {
         let troubled = views.iter().filter(|view| !view.takeover.is_empty()).take(TAKEOVERS_REPORTED);
         troubled.map(|view| (view.name.clone(), view.takeover.clone())).collect()
+    }
+
+    /// Whether the node waits for a check whose result is still to come.
+    pub(crate) fn has_pending_check(&self) -> bool {
+        self.waits.values().any(|wait| wait.state == CheckState::Pending)
     }
 
     /// The value of [`NodeReport::waits`] for a node with these views.

@@ -29,7 +29,7 @@ use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::features::probes::status::{does_worse, dropped_probes, is_proof_older, is_testing, unverified};
 use crate::features::verdict::exchange;
-use crate::operations::switchover::{Switchover, SwitchoverApi as _, assignment, checks};
+use crate::operations::switchover::{CHECKS_TIMEOUT, Switchover, SwitchoverApi as _, assignment, checks};
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
@@ -359,6 +359,9 @@ impl DrillRun {
             if missing.is_empty() || Instant::now() >= until {
                 let describe = |vip: &&String| !moves.iter().any(|one| one.vip == **vip);
                 let by_itself = self.vips.iter().filter(describe).filter(|vip| !missing.contains(vip));
+        // The drill was judged seconds ago, and the other node may have begun a check since.
+        let deadline = Instant::now() + CHECKS_TIMEOUT;
+        self.drills.switchover.wait_for_checks(Some(&self.other.1), &[], deadline).await;
                 let by_itself: Vec<String> = by_itself.cloned().collect();
                 moves.retain(|one| !missing.contains(&one.vip));
                 moves.extend(self.records_for(Leg::Back, &by_itself, None));

@@ -151,7 +151,10 @@ fn hook_error<'m>(member: &'m MemberFacts, vip: &str) -> Option<&'m String> {
 /// Whether the result of a check that is still to come decides on a move to `to`, or to any node.
 pub(super) fn awaits_checks(facts: &Facts, to: Option<&str>) -> bool {
     let others = facts.members.iter().filter(|member| !member.here && to.is_none_or(|to| to == member.name));
-    let is_ready = |member: &&MemberFacts| member.current_report().is_some_and(|report| report.ready);
+    // The elections may know of a node before its report says that it is ready.
+    let is_ready = |member: &&MemberFacts| {
+        member.current_report().is_some_and(|report| report.ready) || pending_check(facts, member).is_some()
+    };
     let candidates =
         others.filter(|it| !it.witness).filter(is_ready).filter(|it| why_serves_less(facts, it).is_none());
     candidates.map(|member| pending_check(facts, member).is_some()).min() == Some(true)
@@ -159,13 +162,14 @@ pub(super) fn awaits_checks(facts: &Facts, to: Option<&str>) -> bool {
 
 /// The check that a node has yet to pass before it gets an address of this one.
 pub(crate) fn pending_check(facts: &Facts, member: &MemberFacts) -> Option<String> {
-    let report = member.current_report().filter(|report| report.ready)?;
+    let report = member.current_report().filter(|report| report.ready);
     facts.vips.iter().filter(|vip| vip.role == Role::Active && vip.mode == Mode::Hold).find_map(|vip| {
-        let wait = report.waits.get(&vip.name);
-        // The elections know first. The report follows, with the failures that the check has found.
-        let is_pending =
-            vip.ranking.peers.iter().any(|peer| peer.node == member.name && peer.has_pending_check)
-                || wait.is_some_and(|wait| wait.state == CheckState::Pending);
+        let wait = report.and_then(|report| report.waits.get(&vip.name));
+        // The elections know first, unless the node has yet to join them.
+        let is_pending = match vip.ranking.peers.iter().find(|peer| peer.node == member.name) {
+            Some(peer) => peer.has_pending_check,
+            None => wait.is_some_and(|wait| wait.state == CheckState::Pending),
+        };
         let check = wait.map_or_else(|| "a check has not passed yet".to_owned(), ToString::to_string);
         is_pending.then(|| format!("{} may not take vip {} yet: {check}", member.name, vip.name))
     })
@@ -202,6 +206,7 @@ fn why_serves_less(facts: &Facts, member: &MemberFacts) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use cygnet_ha::vip::ranking::RankedPeer;
     use cygnet_ha::vip::ranking::fitness::{Check, CheckResult, Subject};
 
     use super::*;
@@ -319,6 +324,31 @@ mod tests {
         pending.members.push(MemberFacts { id: 3, name: "lb3".into(), ..facts().members[1].clone() });
         assert!(awaits_checks(&pending, Some("lb2")) && !awaits_checks(&pending, None));
         assert_eq!(with_target(&pending, request(None, false)).to.as_deref(), Some("lb3"));
+    }
+
+    #[test]
+    fn the_elections_say_whether_a_check_is_pending_while_the_report_lags() {
+        let ranked = |has_pending_check| {
+            let mut facts = facts();
+            facts.vips[0].ranking.peers = vec![RankedPeer {
+                node: "lb2".into(),
+                comparison: Comparison::Equal,
+                why: None,
+                no_path: None,
+                has_tunnel: false,
+                has_pending_check,
+            }];
+            facts
+        };
+        let mut just_ready = ranked(true);
+        just_ready.members[1].report.as_mut().unwrap().ready = false;
+        assert!(awaits_checks(&just_ready, None));
+
+        let mut just_passed = ranked(false);
+        let pending = CheckResult::pending(Subject::Node, Check::Path);
+        just_passed.members[1].report.as_mut().unwrap().waits.insert("www".into(), pending);
+        assert!(!awaits_checks(&just_passed, None));
+        assert!(allow(&just_passed, &request(None, false)).is_ok());
     }
 
     #[test]

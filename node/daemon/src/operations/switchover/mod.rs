@@ -7,15 +7,16 @@ pub(crate) mod checks;
 pub(crate) mod relay;
 pub mod routes;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_base::events::Severity;
+use cygnet_ha::vip::VipView;
 use cygnet_ha::vip::driver::MoveRequest;
 use cygnet_ha::vip::ranking::MOVE_EVENT;
 use cygnet_ha::vip::ranking::fitness::Check;
-use cygnet_ha::vip::{Role, VipView};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout_at};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::on_a_witness;
@@ -26,6 +27,7 @@ use crate::features::verdict::{Verdicts, tester};
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
 use crate::shared::peer::Peers;
+use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::types::facts::{FactSource, Facts};
 use crate::types::findings::Subject;
 use crate::types::obstacle::Obstacle;
@@ -33,8 +35,9 @@ use crate::types::report::NodeReport;
 use crate::types::switchover::{SwitchOver, SwitchedOver};
 
 /// How long a move waits for the pending checks of its target. After a start or `node ready` they take about 3 s.
-const CHECKS_TIMEOUT: Duration = Duration::from_secs(10);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(crate) const CHECKS_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long it waits for the report with their results.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The operations behind the routes that move addresses. The tests of the commands use a fake.
 pub trait SwitchoverApi: Send + Sync + 'static {
@@ -80,28 +83,14 @@ pub(crate) struct Switchover {
 
 impl SwitchoverApi for Switchover {
     async fn facts_before_move(&self, force: bool, to: Option<&str>) -> Facts {
-        // A standby has no clients that would make it test its sites.
-        let failing = if !force && self.node.vip_views().iter().any(VipView::gets_clients) {
-            tester::failing_elsewhere(&self.verdicts, &self.peers).await
-        } else {
-            Vec::new()
-        };
-        let deadline = Instant::now() + CHECKS_TIMEOUT;
-        loop {
+        if force || !self.node.vip_views().iter().any(VipView::gets_clients) {
             self.forward.wait_for_connection_sync().await;
-            let mut facts = self.status.facts();
-            for (node, site) in &failing {
-                let member = facts.members.iter_mut().find(|member| member.name == *node);
-                if let Some(report) = member.and_then(|member| member.report.as_mut()) {
-                    let why = Obstacle::new(Check::SiteTest, "the site's test does not pass there");
-                    report.unable.get_or_insert_default().services.entry(site.clone()).or_insert(why);
-                }
-            }
-            if force || !checks::awaits_checks(&facts, to) || Instant::now() >= deadline {
-                return facts;
-            }
-            sleep(POLL_INTERVAL).await;
+            return self.status.facts();
         }
+        let deadline = Instant::now() + CHECKS_TIMEOUT;
+        // A standby has no clients that would make it test its sites.
+        let failing = tester::failing_elsewhere(&self.verdicts, &self.peers).await;
+        self.wait_for_checks(to, &failing, deadline).await
     }
 
     async fn switch_over(&self, request: SwitchOver) -> ApiResult<SwitchedOver> {
@@ -117,24 +106,81 @@ impl SwitchoverApi for Switchover {
 }
 
 impl Switchover {
-    /// [`SwitchoverApi::switch_over`]. With `needs_checks`, the elections refuse a node that has a pending check.
-    pub(crate) async fn carry_out(&self, request: SwitchOver, needs_checks: bool) -> ApiResult<SwitchedOver> {
+    /// Waits until the checks of the node `to`, or of any node, have their results, and returns the facts at that moment.
+    /// `failing` has the nodes and sites whose tests pass only here.
+    ///
+    /// A check can be pending for a moment at any time, as when a standby has learnt of its first client. So all slow steps of
+    /// a move come before the look at the checks.
+    pub(crate) async fn wait_for_checks(
+        &self,
+        to: Option<&str>,
+        failing: &[(String, String)],
+        deadline: Instant,
+    ) -> Facts {
+        let Some(vips) = &self.node.vips else { return self.status.facts() };
+        let mut views = vips.views();
+        loop {
+            // If an upgrade prevents the tests, the move is refused for that reason.
+            let _ = self.test_paths().await;
+            self.forward.wait_for_connection_sync().await;
+            views.mark_unchanged();
+            let mut facts = self.facts_with_results().await;
+            for (node, site) in failing {
+                let member = facts.members.iter_mut().find(|member| member.name == *node);
+                if let Some(report) = member.and_then(|member| member.report.as_mut()) {
+                    let why = Obstacle::new(Check::SiteTest, "the site's test does not pass there");
+                    report.unable.get_or_insert_default().services.entry(site.clone()).or_insert(why);
+                }
+            }
+            if !checks::awaits_checks(&facts, to) || Instant::now() >= deadline {
+                return facts;
+            }
+            let have_elections_ended = matches!(timeout_at(deadline, views.changed()).await, Ok(Err(_)));
+            if have_elections_ended {
+                return facts;
+            }
+        }
+    }
+
+    /// The elections learn at once that a check has ended. What it has found is only in the node's next report, so this
+    /// fetches a new one from each node whose last one has a pending check.
+    async fn facts_with_results(&self) -> Facts {
+        let mut reports = BTreeMap::new();
+        for peer in &self.node.view().peers {
+            if peer.report().is_some_and(NodeReport::has_pending_check)
+                && let Ok(PeerResponse::Report(report)) =
+                    self.peers.request(peer.id, PeerRequest::Report, REPORT_TIMEOUT).await
+            {
+                reports.insert(peer.id, *report);
+            }
+        }
+        let mut facts = self.status.facts();
+        for member in &mut facts.members {
+            if let Some(report) = reports.remove(&member.id) {
+                member.report = Some(report);
+            }
+        }
+        facts
+    }
+
+    /// Tests the paths of the connections that a move leaves on this node, unless that has just been done.
+    async fn test_paths(&self) -> ApiResult<()> {
         let _postponed = self.upgrade.postpone();
         // Also before the tests: they end with the hand-over, and the process would exit without a response.
         self.upgrade.check_idle()?;
         self.probes.test_move_paths().await;
-        self.upgrade.check_idle()?;
+        self.upgrade.check_idle()
+    }
+
+    /// [`SwitchoverApi::switch_over`]. With `needs_checks`, the elections refuse a node that has a pending check.
+    pub(crate) async fn carry_out(&self, request: SwitchOver, needs_checks: bool) -> ApiResult<SwitchedOver> {
+        let _postponed = self.upgrade.postpone();
+        self.test_paths().await?;
         let vips = self.node.vips.as_ref().ok_or_else(on_a_witness)?;
         let node = self.node.config.name.clone();
         let NodeReport { connections, http3, .. } = self.status.report();
         let SwitchOver { to, vips: names, dry_run, force, author, .. } = request;
         let request = MoveRequest { vips: names, to, dry_run, needs_checks };
-        if needs_checks {
-            // A check can be pending for a moment at any time, as when a standby has learnt of its first client.
-            let mut views = vips.views();
-            let _ =
-                timeout(CHECKS_TIMEOUT, views.wait_for(|views| !is_target_pending(views, &request))).await;
-        }
         if !dry_run && !force {
             assignment::verify_targets(&self.node, vips, &self.peers, &request).await?;
         }
@@ -162,15 +208,4 @@ impl Switchover {
         warnings.extend(without_hook.filter_map(|one| self.probes.blocked_source(&one.vip, &one.to)));
         Ok(SwitchedOver { node, connections, moved, refused, lost: Vec::new(), warnings })
     }
-}
-
-fn is_target_pending(views: &[VipView], request: &MoveRequest) -> bool {
-    let moves = |view: &&VipView| {
-        view.role == Role::Active && (request.vips.is_empty() || request.vips.contains(&view.name))
-    };
-    views.iter().filter(moves).any(|view| {
-        let target =
-            view.ranking.peers.iter().find(|peer| request.to.as_ref().is_none_or(|to| *to == peer.node));
-        target.is_some_and(|peer| peer.has_pending_check)
-    })
 }

@@ -14,6 +14,7 @@ use crate::types::counts::{Counts, CountsQuery};
 use crate::types::drill::{Leg, ProbeResult, Vantage};
 use crate::types::failures::{ClientReport, FailuresQuery};
 use crate::types::probes::{ProbeRequest, ServedClients};
+use crate::types::report::NodeReport;
 use crate::types::responses::ResponseCount;
 use crate::types::servers::DrainSetting;
 use crate::types::stats::Point;
@@ -37,6 +38,8 @@ pub(crate) enum PeerRequest {
     SwitchOver(SwitchOver),
     /// Check and carry out an operator's switchover.
     RelayedSwitchOver(Relayed),
+    /// Send the node's report now.
+    Report,
     /// Run `verify` for these virtual addresses now.
     VerifyAssignments(Vec<String>),
     /// List the connections through that node.
@@ -91,6 +94,7 @@ pub(crate) enum PeerResponse {
     SwitchedOver(SwitchedOver),
     /// An error keeps its code and its remedy.
     RelayedSwitchOver(ApiResult<SwitchedOver>),
+    Report(Box<NodeReport>),
     /// The first error, if a query has failed.
     AssignmentsVerified(Option<String>),
     Connections(Connections),
