@@ -52,6 +52,12 @@ fn each_address_goes_to_the_node_that_can_serve_it() -> Result<()> {
             why.contains("lb2 ranks below lb1") && why.contains("why: on lb1, this node yields"),
             "{why}"
         );
+        let why = String::from_utf8(lb1.command(&["why", "mail"])?.stdout)?;
+        let present: Vec<&str> = why.lines().filter_map(|line| line.strip_prefix("  now: ")).collect();
+        ensure!(
+            matches!(present[..], [only] if only.starts_with("lb1 should not hold it: this node cannot serve")),
+            "{why}"
+        );
         Ok(())
     })
 }

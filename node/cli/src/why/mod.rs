@@ -75,12 +75,9 @@ fn print_named(response: &Why, session: &mut Session<'_>) -> io::Result<()> {
             writeln!(session.screen.out)?;
         }
         let waits: Vec<&Wait> = response.waits.iter().filter(|wait| wait.vip == story.vip).collect();
-        let ranking =
-            response.rankings.get(&story.vip).map(|it| describe_ranking(&response.node, it, &waits));
-        let mut now = ranking.unwrap_or_default();
-        for wait in waits {
-            now.push(format!("now: {} takes it from no working node: {}", wait.node, wait.result));
-        }
+        let no_ranking = RankingView::default();
+        let ranking = response.rankings.get(&story.vip).unwrap_or(&no_ranking);
+        let now = describe_present(&response.node, ranking, &waits);
         print_result(story, &now, &mut session.screen)?;
     }
     for (at, history) in response.services.iter().enumerate() {
@@ -136,24 +133,28 @@ fn print_shares(spread: &SpreadView, screen: &mut Screen<'_>) -> io::Result<()> 
     idle.try_for_each(|node| screen.line(&format!("  {} gets no new clients: {}", node.node, node.reason)))
 }
 
-fn describe_ranking(here: &str, ranking: &RankingView, waits: &[&Wait]) -> Vec<String> {
-    // A node that is drained or waits for a check may rank the same, but is not known to serve as well.
-    let is_in_doubt = |peer: &RankedPeer| {
-        ranking.objection.is_some() || waits.iter().any(|wait| wait.node == here || wait.node == peer.node)
-    };
-    let peers =
-        ranking.peers.iter().filter(|peer| peer.comparison != Comparison::Equal || !is_in_doubt(peer));
-    let peers = peers.map(|RankedPeer { node, comparison, why, .. }| {
+/// The lines that say which nodes could hold an address now. An objection to this node already has the cause of its low
+/// rank and of its wait, so these get no lines of their own.
+fn describe_present(here: &str, ranking: &RankingView, waits: &[&Wait]) -> Vec<String> {
+    let has_objection = ranking.objection.is_some();
+    let mut lines = Vec::new();
+    lines.extend(ranking.objection.iter().map(|why| format!("now: {here} should not hold it: {why}")));
+    for RankedPeer { node, comparison, why, .. } in &ranking.peers {
         let why = why.as_deref().unwrap_or_default();
+        // A node that waits for a check may rank the same, but is not known to serve as well.
+        let is_in_doubt = waits.iter().any(|wait| wait.node == here || wait.node == *node);
         match comparison {
-            Comparison::Equal => format!("now: {here} and {node} would serve equally well"),
-            Comparison::Worse => format!("now: {node} ranks below {here}: {why}"),
-            Comparison::Better => format!("now: {here} ranks below {node}: {why}"),
+            Comparison::Worse => lines.push(format!("now: {node} ranks below {here}: {why}")),
+            _ if has_objection => {}
+            Comparison::Better => lines.push(format!("now: {here} ranks below {node}: {why}")),
+            Comparison::Equal if is_in_doubt => {}
+            Comparison::Equal => lines.push(format!("now: {here} and {node} would serve equally well")),
         }
-    });
-    peers
-        .chain(ranking.objection.iter().map(|why| format!("now: {here} should not hold it: {why}")))
-        .collect()
+    }
+    for wait in waits.iter().filter(|wait| wait.node != here || !has_objection) {
+        lines.push(format!("now: {} takes it from no working node: {}", wait.node, wait.result));
+    }
+    lines
 }
 
 fn print_result(story: &Story, ranking: &[String], screen: &mut Screen<'_>) -> io::Result<()> {
