@@ -60,7 +60,7 @@ fn remote_access_needs_a_client_certificate() -> Result<()> {
         let url = format!("https://{address}/v1/status");
         let curl = |more: &[&str]| elsewhere(Path::new("curl"), &[&["-sk", &url], more].concat());
         let known = curl(&["--cert", &file])?;
-        ensure!(known.stdout.starts_with(b"{\"schema\":1"), "any HTTP client will do: {known:?}");
+        ensure!(known.stdout.starts_with(b"{\"schema\":2"), "any HTTP client will do: {known:?}");
         let imported = Path::new(enter::FILES).join("anna.p12").display().to_string();
         let made = all.node("lb1")?.json(&["access", "create", "anna", "--browser", "--file", &imported])?;
         let imported = format!("{imported}:{}", made["password"].as_str().unwrap_or_default());

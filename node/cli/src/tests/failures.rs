@@ -25,7 +25,7 @@ fn an_unreachable_node_is_reported_with_the_remedy() {
     );
     let ran = run_on(Path::new("/nonexistent/c.sock"), &["status", "-o", "json"], &PLAIN);
     let json: Value = serde_json::from_str(&ran.out).unwrap();
-    assert_eq!((ran.exit, &json["code"], &json["schema"]), (Exit::Error, &"unreachable".into(), &1.into()));
+    assert_eq!((ran.exit, &json["code"], &json["schema"]), (Exit::Error, &"unreachable".into(), &2.into()));
     assert_eq!(ran.err, "");
 }
 

@@ -218,7 +218,7 @@ fn vips_are_listed_with_and_without_the_verb() {
     let (short, long) = (run(&served, &["vip"]), run(&served, &["vip", "list"]));
     assert_eq!((short.exit, &short.out), (Exit::Ok, &long.out));
     let json: Value = serde_json::from_str(&run(&served, &["vip", "-o", "json"]).out).unwrap();
-    assert_eq!((&json["schema"], &json["vips"][0]["role"]), (&Value::from(1), &Value::from("active")));
+    assert_eq!((&json["schema"], &json["vips"][0]["role"]), (&Value::from(2), &Value::from("active")));
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn the_json_of_the_status_is_stable() {
     facts.vips.clear();
     facts.quorum.reached = false;
     let expected = json!({
-        "schema": 1,
+        "schema": 2,
         "verdict": "DEGRADED",
         "summary": "active=none standby=lb1(ready),lb2(ready) quorum=2/2 config=v41 in sync",
         "reasons": [{
@@ -93,13 +93,13 @@ fn the_json_of_errors_is_stable() {
     let error = ApiError::new(ErrorCode::NoQuorum, "1 of 2", "start lb2");
     assert_eq!(
         shape(error),
-        json!({"schema": 1, "error": "1 of 2", "remedy": "start lb2", "code": "no_quorum"})
+        json!({"schema": 2, "error": "1 of 2", "remedy": "start lb2", "code": "no_quorum"})
     );
     let problems = cygnet_config::parse_cluster("x = 1", "c.toml").unwrap_err();
     assert_eq!(
         shape(ApiError::invalid(problems)),
         json!({
-            "schema": 1, "error": "the configuration has a problem", "remedy": "", "code": "invalid",
+            "schema": 2, "error": "the configuration has a problem", "remedy": "", "code": "invalid",
             "problems": [{"file": "c.toml", "line": 1, "column": 1, "key": "x", "what": "unknown key",
                           "remedy": "known here: vip, service, site, acl, defaults, dns, hook, acme, page"}]
         })
@@ -118,7 +118,7 @@ fn the_json_of_configuration_responses_is_stable() {
     };
     assert_eq!(
         shape(ConfigVersion { entry, text: "# t".into() }),
-        json!({"schema": 1, "version": 2, "author": "a", "unix_ms": 5, "comment": "why", "text": "# t"})
+        json!({"schema": 2, "version": 2, "author": "a", "unix_ms": 5, "comment": "why", "text": "# t"})
     );
     let field = FieldChange { field: "id".into(), before: Some("1".into()), after: None };
     let change = Change { object: "vip www".into(), kind: ChangeKind::Changed, fields: vec![field] };
@@ -130,7 +130,7 @@ fn the_json_of_configuration_responses_is_stable() {
             findings: vec![Finding::general(Cause::PortInUse, "why", "how").about("80").on("lb2")],
             ..ConfigDiff::default()
         }),
-        json!({"schema": 1, "version": 2, "changed": true, "changes": [
+        json!({"schema": 2, "version": 2, "changed": true, "changes": [
             {"object": "vip www", "kind": "changed", "fields": [{"field": "id", "before": "1", "after": null}]}],
             "findings": [{"kind": "harm", "cause": "port-in-use", "subject": "80", "node": "lb2",
                           "file": "", "line": 0, "column": 0, "key": "", "what": "why", "remedy": "how"}],
@@ -147,7 +147,7 @@ fn the_json_of_configuration_responses_is_stable() {
             unreached: vec!["lb3".into()],
             confirmation: Some(Confirmation { version: 3, back_to: 2, left_ms: 9 })
         }),
-        json!({"schema": 1, "version": 3, "changed": true, "findings": [],
+        json!({"schema": 2, "version": 3, "changed": true, "findings": [],
                "nodes": [{"node": "lb2", "version": 3, "age_ms": 8, "connected": true}], "unasked": ["lb3"],
                "confirmation": {"version": 3, "back_to": 2, "left_ms": 9}})
     );
@@ -155,7 +155,7 @@ fn the_json_of_configuration_responses_is_stable() {
     let entry = ConfigEntry { change, ..ConfigEntry::default() };
     assert_eq!(
         shape(ConfigHistory { versions: vec![entry], confirmation: None }),
-        json!({"schema": 1, "confirmation": null, "versions": [{"version": 0, "author": "", "unix_ms": 0, "comment": "",
+        json!({"schema": 2, "confirmation": null, "versions": [{"version": 0, "author": "", "unix_ms": 0, "comment": "",
                "change": {"added": 1, "changed": 2, "removed": 3}}]})
     );
 }
@@ -197,7 +197,7 @@ fn the_json_of_server_and_client_responses_is_stable() {
     };
     assert_eq!(
         shape(ServerList { servers: vec![server] }),
-        json!({"schema": 1, "servers": [{
+        json!({"schema": 2, "servers": [{
             "service": "web", "name": "s1", "address": "[2001:db8::1]:80", "weight": 1, "max": 0, "admin": "drain",
             "waiting": 3, "blacklisted_ms": null, "source": null, "source_problem": "no route", "connections": 1, "total": 2,
             "failed": 3, "to_server": 4, "to_client": 5, "health": "drained"}]})
@@ -207,7 +207,7 @@ fn the_json_of_server_and_client_responses_is_stable() {
     assert_eq!(serde_json::to_value(parsed).unwrap(), change);
     assert_eq!(
         shape(Clients { clients: Vec::new(), next: Some("x".into()), total: 9 }),
-        json!({"schema": 1, "clients": [], "next": "x", "total": 9})
+        json!({"schema": 2, "clients": [], "next": "x", "total": 9})
     );
 }
 

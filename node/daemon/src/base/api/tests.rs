@@ -130,7 +130,7 @@ fn bad_requests_get_json_errors() {
         let body: serde_json::Value = serde_json::from_str(body).unwrap();
         assert!(head.starts_with(&format!("HTTP/1.1 {status}")), "{answer}");
         assert_eq!(body["code"], code, "{answer}");
-        assert_eq!(body["schema"], 1, "{answer}");
+        assert_eq!(body["schema"], 2, "{answer}");
         assert!(body["error"].as_str().unwrap().contains(error), "{answer}");
     }
 }

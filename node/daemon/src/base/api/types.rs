@@ -7,8 +7,8 @@ use cygnet_config::Problem;
 use cygnet_ha::consensus::ProposeError;
 use serde::{Deserialize, Serialize};
 
-/// The version of the types in this module.
-pub const SCHEMA: u32 = 1;
+/// The version of the API's JSON. A release that renames or removes a field raises it.
+pub const SCHEMA: u32 = 2;
 
 /// Maximum length of a change's author, bytes.
 pub const AUTHOR_BYTES_MAX: usize = 128;
