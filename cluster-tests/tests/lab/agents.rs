@@ -7,7 +7,7 @@ use std::thread;
 
 use anyhow::{Result, ensure};
 use cygnet_lab::peers::cygnet::LIMIT;
-use cygnet_lab::solo::Solo;
+use cygnet_lab::solo::{Solo, state_dir};
 use cygnet_lab::{enter, wait};
 use serde_json::{Value, json};
 
@@ -118,6 +118,32 @@ fn a_server_follows_its_agent_and_keeps_its_connections() -> Result<()> {
         wait_for(&solo, "up", &Value::Null)?;
         ensure!(clients_of_a(40)? == 20);
         Ok(())
+    })
+}
+
+#[test]
+fn the_word_of_an_agent_outlasts_a_restart_until_the_agent_undoes_it() -> Result<()> {
+    enter::lab(|| {
+        serve(9001, "a")?;
+        serve(9002, "b")?;
+        let agent = Agent::start()?;
+        let mut solo = Solo::start(CLUSTER)?;
+        agent.send("maint\n");
+        wait::until(LIMIT, "the report to be stored", || {
+            Ok(state_dir().join("agents.json").exists().then_some(()))
+        })?;
+        // From now on, the agent does not repeat the word.
+        agent.send("up\n");
+        solo.process.kill()?;
+        solo = Solo::start(CLUSTER)?;
+        wait_for(&solo, "drained", &json!({ "percent": 100, "withdrawn_by": "maint" }))?;
+
+        agent.send("ready\n");
+        wait_for(&solo, "up", &json!({ "percent": 100 }))?;
+        agent.send("up\n");
+        solo.process.stop(LIMIT)?;
+        solo = Solo::start(CLUSTER)?;
+        wait_for(&solo, "up", &json!({ "percent": 100 }))
     })
 }
 

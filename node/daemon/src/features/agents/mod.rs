@@ -3,6 +3,8 @@
 //! Each node polls for itself, so a standby needs nothing from the active node. A weight goes straight to the workers. A drain
 //! goes into the next plan, where it has the same effects as one by an operator. So does a failure, whose sessions
 //! the health checks then end by `on_down`.
+//!
+//! An agent need not repeat a word, and may stop with its server. So the words that keep clients away are stored for the next start.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -19,9 +21,11 @@ use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::base::task;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::lifecycle::{End, Lifecycle};
 use crate::shared::running::Running;
+use crate::shared::state_files::StateFiles;
 use crate::shared::tasks::Tasks;
 use crate::types::servers::AgentView;
 
@@ -29,6 +33,10 @@ use crate::types::servers::AgentView;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How much of an unknown word is shown.
 const WORD_CHARS_MAX: usize = 32;
+/// The file in the state directory.
+const FILE: &str = "agents.json";
+
+type Reports = BTreeMap<SocketAddr, AgentReport>;
 
 #[derive(Default)]
 struct Agent {
@@ -42,13 +50,52 @@ pub(crate) struct Agents {
     known: Mutex<BTreeMap<SocketAddr, Agent>>,
     /// Incremented when a server needs another [`Admin`].
     changed: watch::Sender<u64>,
+    /// The content that the file should have.
+    lasting: watch::Sender<Reports>,
+    /// Locked during a write.
+    files: Mutex<Arc<StateFiles>>,
 }
 
 impl Agents {
     pub(crate) fn restore(node: &NodeContext) -> Self {
-        let reports = node.inherited.of::<Self>().unwrap_or_default();
+        let reports = node.inherited.of::<Self>().unwrap_or_else(|| node.files.read_json(FILE));
         let known = reports.into_iter().map(|(address, report)| (address, Agent { report, problem: None }));
-        Self { known: Mutex::new(known.collect()), changed: watch::Sender::new(0) }
+        let agents = Self {
+            known: Mutex::new(known.collect()),
+            changed: watch::Sender::new(0),
+            lasting: watch::Sender::default(),
+            files: Mutex::new(Arc::clone(&node.files)),
+        };
+        agents.update_lasting();
+        agents
+    }
+
+    /// Notes the reports that keep clients away. They lose their weights, which may change with each poll.
+    fn update_lasting(&self) {
+        let mut reports = Reports::new();
+        for (address, Agent { report, .. }) in &*self.known.lock() {
+            if report.withdrawal().is_some() {
+                let percent = if report.percent == 0 { 0 } else { AgentReport::default().percent };
+                reports.insert(*address, AgentReport { percent, ..*report });
+            }
+        }
+        if *self.lasting.borrow() != reports {
+            self.lasting.send_replace(reports);
+        }
+    }
+
+    /// Brings the file up to date.
+    async fn store(self: Arc<Self>) {
+        let write = move || {
+            let files = self.files.lock();
+            let reports = self.lasting.borrow().clone();
+            if files.read_json::<Reports>(FILE) != reports
+                && let Err(error) = files.write_json(FILE, &reports)
+            {
+                tracing::warn!(%error, "the reports of the agents cannot be stored yet");
+            }
+        };
+        let _ = task::spawn_blocking(write).await;
     }
 
     /// Notifies when the result of [`Self::withdrawn`] changes.
@@ -128,14 +175,18 @@ impl Agents {
 
 impl Lifecycle for Agents {
     const NAME: &'static str = "agents";
-    type UpgradeData = BTreeMap<SocketAddr, AgentReport>;
+    type UpgradeData = Reports;
 
     fn upgrade_data(&self) -> Self::UpgradeData {
         self.known.lock().iter().map(|(address, agent)| (*address, agent.report)).collect()
     }
 
-    /// After a restart, the first poll replaces the reports.
-    async fn close(self: Arc<Self>, _: End) {}
+    async fn close(self: Arc<Self>, end: End) {
+        if end == End::Stop {
+            self.update_lasting();
+            self.store().await;
+        }
+    }
 }
 
 /// An agent to poll.
@@ -160,7 +211,18 @@ fn targets(plan: &Plan) -> BTreeMap<SocketAddr, Target> {
 }
 
 pub(crate) fn start_tasks(tasks: &mut Tasks, agents: Arc<Agents>, traffic: Arc<Traffic>) {
-    tasks.spawn(poll(tasks.node(), agents, traffic));
+    tasks.spawn(poll(tasks.node(), Arc::clone(&agents), traffic));
+    tasks.spawn_in_charge(keep_stored(agents));
+}
+
+/// Runs until it is dropped. A slow disk must not delay the polls.
+async fn keep_stored(agents: Arc<Agents>) {
+    let mut lasting = agents.lasting.subscribe();
+    loop {
+        Arc::clone(&agents).store().await;
+        // The sender is a field of `agents`.
+        let _ = lasting.changed().await;
+    }
 }
 
 /// Runs until it is dropped.
@@ -189,6 +251,7 @@ async fn poll(node: Arc<NodeContext>, agents: Arc<Agents>, traffic: Arc<Traffic>
             agents.record(&node, address, &target, line);
         }
         agents.apply_weights(&traffic.workers.plan());
+        agents.update_lasting();
     }
     // The reconciler has ended, and the node is about to.
     std::future::pending::<()>().await;
