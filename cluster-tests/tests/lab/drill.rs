@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
-use cygnet_lab::pair::{CLIENT, SERVICE};
+use cygnet_lab::pair::{CLIENT, SERVICE, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
 use cygnet_lab::probe::{self, Probe};
 use cygnet_lab::scenario::{CygnetPair, print_report};
 use serde_json::Value;
+
+use crate::probes::wait_for;
 
 /// Runs a drill while a client is active, and checks the report.
 fn drilled(preempt: bool) -> Result<CygnetPair> {
@@ -48,5 +50,30 @@ fn a_drill_returns_the_address_without_preemption_and_needs_a_peer() -> Result<(
         let alone = all.node("lb1")?.command(&["drill", "--yes"])?;
         ensure!(alone.status.code() == Some(6), "{alone:?}");
         all.holder_is("lb1")
+    })
+}
+
+#[test]
+fn a_drill_does_not_pass_while_a_service_of_its_addresses_is_down() -> Result<()> {
+    enter::lab(|| {
+        let all = CygnetPair::start(&ClusterSettings { preempt: false, ..ClusterSettings::default() })?;
+        let lb1 = all.node("lb1")?;
+        let more = format!(
+            "[[vip]]\nname = 'mail'\naddress = '192.0.2.101'\nid = 52\n\
+             [[service]]\nname = 'smtp'\nlisten = ['192.0.2.101:25']\nservers = ['10.1.0.11:8080']\n\
+             [[service]]\nname = 'shop'\nlisten = ['{VIP}:81']\nservers = ['10.1.0.11:9']\n"
+        );
+        lb1.force_apply(&ClusterSettings { preempt: false, more, ..ClusterSettings::default() }.text())?;
+        wait_for(lb1, &["DOWN  active=lb1 ", "down=1/3"])?;
+
+        let done = lb1.command(&["drill", "--yes", "--vip", "www"])?;
+        let report = String::from_utf8_lossy(&done.stdout);
+        ensure!(done.status.code() == Some(4) && report.starts_with("DRILL: incomplete\n"), "{done:?}");
+        ensure!(report.contains("- not tested, because down: shop; see"), "{report}");
+        all.holder_is("lb1")?;
+
+        let of_other_address = lb1.json(&["drill", "--yes", "--vip", "mail"])?;
+        ensure!(of_other_address["verdict"] == "passed", "{of_other_address}");
+        Ok(())
     })
 }

@@ -15,7 +15,7 @@ use cygnet_daemon::types::drill::{Drill, DrillMove, DrillVerdict, Drilled, Leg, 
     every 20 ms, and writes a report. It takes some seconds, a minute at most, and is carried to its end also when this command is \
     interrupted. A witness or a third node sees the move as clients do. The two nodes of the move test only their own \
     listeners. See docs/pair/maintenance.md.\n\n\
-    Exits with 0 when everything is back and nothing was lost, with 4 when connections were lost, with 6 when nothing could be moved, and \
+    Exits with 0 when everything is back and nothing was lost, with 4 when connections were lost or a service was down, with 6 when nothing could be moved, and \
     with 1 when an address has not come back: the report says where it is. Run it on the node that holds the addresses.")]
 pub(super) struct DrillArgs {
     /// The other node [default: the best standby]
@@ -48,7 +48,7 @@ pub(super) fn run(args: &DrillArgs, session: &mut Session<'_>) -> CommandResult 
     print_result(&done, session)?;
     Ok(match done.verdict {
         Some(DrillVerdict::Passed) => Exit::Ok,
-        Some(DrillVerdict::WithLosses) => Exit::Degraded,
+        Some(DrillVerdict::Incomplete | DrillVerdict::WithLosses) => Exit::Degraded,
         Some(DrillVerdict::NotMoved) => Exit::Refused,
         Some(DrillVerdict::NotBack) | None => Exit::Error,
     })
@@ -66,7 +66,9 @@ fn print_result(report: &Drilled, session: &mut Session<'_>) -> std::io::Result<
         Some(verdict) => {
             let colour = match verdict {
                 DrillVerdict::Passed => Colour::Good,
-                DrillVerdict::WithLosses | DrillVerdict::NotMoved => Colour::Warning,
+                DrillVerdict::Incomplete | DrillVerdict::WithLosses | DrillVerdict::NotMoved => {
+                    Colour::Warning
+                }
                 DrillVerdict::NotBack => Colour::Bad,
             };
             let word = session.screen.paint(verdict.word(), Some(colour));

@@ -451,6 +451,7 @@ fn a_drill_needs_confirmation_and_its_verdict_is_the_exit_code() {
     ];
     assert_eq!(lines[2..], expected);
     for (verdict, exit) in [
+        (DrillVerdict::Incomplete, Exit::Degraded),
         (DrillVerdict::WithLosses, Exit::Degraded),
         (DrillVerdict::NotMoved, Exit::Refused),
         (DrillVerdict::NotBack, Exit::Error),

@@ -49,6 +49,8 @@ pub struct Drilled {
 pub enum DrillVerdict {
     /// The addresses moved there and back, without any effect on clients.
     Passed,
+    /// The same, but a service was down, so nothing shows that it would survive a move.
+    Incomplete,
     /// The addresses moved there and back, but connections were lost or refused.
     WithLosses,
     /// An address did not move. All are where they were.
@@ -63,6 +65,7 @@ impl DrillVerdict {
     pub const fn word(self) -> &'static str {
         match self {
             Self::Passed => "passed",
+            Self::Incomplete => "incomplete",
             Self::WithLosses => "with-losses",
             Self::NotMoved => "not-moved",
             Self::NotBack => "not-back",

@@ -38,6 +38,9 @@ pub(crate) trait FactSource: Send + Sync {
 
     /// This node's report to the others.
     fn report(&self) -> NodeReport;
+
+    /// The names of the services whose verdict is `DOWN`.
+    fn services_down(&self) -> Vec<String>;
 }
 
 /// The status data: everything that a node knows about itself and the other nodes.

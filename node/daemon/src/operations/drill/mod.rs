@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use cygnet_base::clock::unix_ms;
 use cygnet_base::events::Severity;
+use cygnet_base::names::FirstNames;
 use cygnet_base::time::milliseconds;
 use cygnet_config::model::{Endpoint, Transport, Trigger};
 use cygnet_ha::vip::Role;
@@ -118,7 +119,9 @@ struct DrillRun {
     other: (u64, String),
     author: String,
     targets: Vec<SocketAddr>,
-    /// Why the other node is not fit, or not verified.
+    /// The services of the addresses that are down.
+    down: Vec<String>,
+    /// Why the other node is not fit, and what is not verified.
     warnings: Vec<String>,
 }
 
@@ -157,11 +160,11 @@ async fn drill(drills: Arc<Drills>, order: Drill) -> Result<Drilled, ApiError> {
     }
     report.took_ms = milliseconds(began.elapsed());
     let failed = exchange::failed_on(&drills.peers, &report.other, began.elapsed(), &clients).await;
-    let (verdict, mut reasons) = evaluate(&report.node, &report.moves, &report.seen, failed);
+    let (verdict, mut reasons) = evaluate(&report.node, &report.moves, &report.seen, failed, &run.down);
     reasons.append(&mut report.reasons);
     let severity = match verdict {
         DrillVerdict::Passed => Severity::Info,
-        DrillVerdict::WithLosses | DrillVerdict::NotMoved => Severity::Warning,
+        DrillVerdict::Incomplete | DrillVerdict::WithLosses | DrillVerdict::NotMoved => Severity::Warning,
         DrillVerdict::NotBack => Severity::Alert,
     };
     node.events.record(
@@ -229,10 +232,24 @@ async fn plan_drill(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> 
     let mut warnings = checks::warnings(&facts, &planned.moved, true);
     let unproven = facts.members.iter().find(|member| member.id == id && dropped_probes(member).is_none());
     warnings.extend(unproven.and_then(|member| unverified(&facts, member)));
+    let mut down = drills.switchover.status.services_down();
+    down.retain(|name| facts.services.iter().any(|service| service.name == *name));
+    if !down.is_empty() {
+        warnings.push(format!("not tested, because down: {}; see `cygnet status`", FirstNames(&down)));
+    }
     let vips: Vec<String> = planned.moved.into_iter().map(|one| one.vip).collect();
-    let targets = probe_targets(node, &vips);
+    let targets = probe_targets(node, &vips, &down);
     let (node, author) = (Arc::clone(node), order.author.clone());
-    Ok(DrillRun { node, drills: Arc::clone(drills), vips, other: (id, other), author, targets, warnings })
+    Ok(DrillRun {
+        node,
+        drills: Arc::clone(drills),
+        vips,
+        other: (id, other),
+        author,
+        targets,
+        down,
+        warnings,
+    })
 }
 
 /// Waits until the probes of a node have a result that is newer than this call. In a pair, the drill's own connections do
@@ -255,10 +272,11 @@ async fn facts_with_proof(drills: &Drills, node: u64) -> Facts {
     }
 }
 
-/// The addresses on which TCP services listen, among those that move.
-fn probe_targets(node: &NodeContext, vips: &[String]) -> Vec<SocketAddr> {
+/// The addresses on which TCP services listen, among those that move. A service that is `down` may reset a probe,
+/// which would be no loss by the move.
+fn probe_targets(node: &NodeContext, vips: &[String], down: &[String]) -> Vec<SocketAddr> {
     let running = node.running.borrow();
-    let services = running.cluster.services.iter();
+    let services = running.cluster.services.iter().filter(|service| !down.contains(&service.name));
     let services = services.filter(|service| service.transport == Transport::Tcp && service.dsr.is_none());
     let moved = |listener: &SocketAddr| {
         let mut moved = running.cluster.vips.iter().filter(|vip| vips.contains(&vip.name));
@@ -341,6 +359,9 @@ impl DrillRun {
     }
 
     async fn move_away(&self) -> Vec<DrillMove> {
+        // The drill was judged seconds ago, and the other node may have begun a check since.
+        let deadline = Instant::now() + CHECKS_TIMEOUT;
+        self.drills.switchover.wait_for_checks(Some(&self.other.1), &[], deadline).await;
         let order = self.move_request(&self.other.1, self.vips.clone());
         match self.drills.switchover.switch_over(order).await {
             Ok(done) => self.record_moves(Leg::There, done),
@@ -359,9 +380,6 @@ impl DrillRun {
             if missing.is_empty() || Instant::now() >= until {
                 let describe = |vip: &&String| !moves.iter().any(|one| one.vip == **vip);
                 let by_itself = self.vips.iter().filter(describe).filter(|vip| !missing.contains(vip));
-        // The drill was judged seconds ago, and the other node may have begun a check since.
-        let deadline = Instant::now() + CHECKS_TIMEOUT;
-        self.drills.switchover.wait_for_checks(Some(&self.other.1), &[], deadline).await;
                 let by_itself: Vec<String> = by_itself.cloned().collect();
                 moves.retain(|one| !missing.contains(&one.vip));
                 moves.extend(self.records_for(Leg::Back, &by_itself, None));

@@ -97,11 +97,13 @@ fn is_conclusive(result: &ProbeResult) -> bool {
 }
 
 /// Computes the verdict, with its reasons. `failed_clients` describes the real clients that the other node has failed.
+/// `down` has the services that were down before the drill.
 pub(crate) fn evaluate(
     node: &str,
     moves: &[DrillMove],
     seen: &[ProbeResult],
     failed_clients: Vec<String>,
+    down: &[String],
 ) -> (DrillVerdict, Vec<String>) {
     let stays = |leg: Leg| moves.iter().filter(move |one| one.leg == leg && one.stays.is_some());
     let describe = |one: &DrillMove| {
@@ -135,7 +137,13 @@ pub(crate) fn evaluate(
     let long =
         long.map(|one| format!("no new connection from {} was accepted for {} ms", one.node, one.gap_ms));
     let losses: Vec<String> = broken.chain(failed).chain(long).chain(silent).chain(failed_clients).collect();
-    let verdict = if losses.is_empty() { DrillVerdict::Passed } else { DrillVerdict::WithLosses };
+    let verdict = if !losses.is_empty() {
+        DrillVerdict::WithLosses
+    } else if !down.is_empty() {
+        DrillVerdict::Incomplete
+    } else {
+        DrillVerdict::Passed
+    };
     (verdict, losses)
 }
 
@@ -144,7 +152,7 @@ mod tests {
     use super::*;
 
     fn evaluate(node: &str, moves: &[DrillMove], seen: &[ProbeResult]) -> (DrillVerdict, Vec<String>) {
-        super::evaluate(node, moves, seen, Vec::new())
+        super::evaluate(node, moves, seen, Vec::new(), &[])
     }
 
     fn attempts(ends: &[(u64, End)]) -> Vec<Attempt> {

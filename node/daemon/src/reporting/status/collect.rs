@@ -49,7 +49,7 @@ use crate::types::counts::CountsQuery;
 use crate::types::facts::{
     ConfigFacts, FactSource, Facts, MemberFacts, QuorumFacts, REFUSALS_SHOWN_FOR, SoftFacts, TrafficFaults,
 };
-use crate::types::findings::Subject;
+use crate::types::findings::{Subject, Verdict};
 use crate::types::forward::ForwardFacts;
 use crate::types::http3::Http3Report;
 use crate::types::report::{ConditionsReport, MOVES_REPORTED, NodeReport, Unable};
@@ -223,6 +223,13 @@ impl FactSource for StatusCollector {
             phase: view.phase,
             unfit: view.unfit.clone(),
         }
+    }
+
+    fn services_down(&self) -> Vec<String> {
+        let status = Status::of(self.facts());
+        let verdicts = status.service_verdicts();
+        let down = verdicts.iter().filter(|(_, verdict)| *verdict == Verdict::Down);
+        down.map(|(name, _)| name.to_owned()).collect()
     }
 }
 
