@@ -123,7 +123,7 @@ impl Switchover {
             // If an upgrade prevents the tests, the move is refused for that reason.
             let _ = self.test_paths().await;
             self.forward.wait_for_connection_sync().await;
-            views.mark_unchanged();
+            let pending = pending_checks(&views.borrow_and_update());
             let mut facts = self.facts_with_results().await;
             for (node, site) in failing {
                 let member = facts.members.iter_mut().find(|member| member.name == *node);
@@ -132,7 +132,14 @@ impl Switchover {
                     report.unable.get_or_insert_default().services.entry(site.clone()).or_insert(why);
                 }
             }
-            if !checks::awaits_checks(&facts, to) || Instant::now() >= deadline {
+            if Instant::now() >= deadline {
+                return facts;
+            }
+            if pending_checks(&facts.vips) != pending {
+                // The reports may be older than the end of that check.
+                continue;
+            }
+            if !checks::awaits_checks(&facts, to) {
                 return facts;
             }
             let have_elections_ended = matches!(timeout_at(deadline, views.changed()).await, Ok(Err(_)));
@@ -208,4 +215,14 @@ impl Switchover {
         warnings.extend(without_hook.filter_map(|one| self.probes.blocked_source(&one.vip, &one.to)));
         Ok(SwitchedOver { node, connections, moved, refused, lost: Vec::new(), warnings })
     }
+}
+
+/// The names of each address and each node that has a pending check for it.
+fn pending_checks(views: &[VipView]) -> Vec<(String, String)> {
+    let mut pending = Vec::new();
+    for view in views {
+        let peers = view.ranking.peers.iter().filter(|peer| peer.has_pending_check);
+        pending.extend(peers.map(|peer| (view.name.clone(), peer.node.clone())));
+    }
+    pending
 }
