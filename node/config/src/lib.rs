@@ -62,9 +62,10 @@ pub use text::problem::{CLUSTER_FILE, NODE_FILE, PROBLEMS_MAX, Problem, shortene
 pub use text::programs::Program;
 pub use validate::combined::{check_against_node, obstacles, unused_sections, vip_settings, virtual_source};
 pub use validate::spread::divide_limits;
-pub use values::http_values::{HEADERS_MAX, LIST_ENTRIES_MAX, LOGGED_HEADERS_MAX, compile_regex, list_entry};
+pub use values::http_values::{HEADERS_MAX, LIST_ENTRIES_MAX, LOGGED_HEADERS_MAX, list_entry};
 pub use values::path_index::PathIndex;
 pub use values::patterns::regex_patterns;
+pub use values::regexes::{check_regex, compile_regex};
 pub use values::static_files::{DOT_FILES_MAX, DOWNLOADS_MAX, LINK_TARGETS_MAX, TRY_FILES_MAX};
 pub use values::{
     HOST_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX,

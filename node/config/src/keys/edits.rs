@@ -7,7 +7,8 @@ use super::Shape;
 use crate::model::{Change, HeaderEdit};
 use crate::text::problem::{Fault, wrong_type};
 use crate::values::boolean;
-use crate::values::http_values::{by_header, groups, list, regex};
+use crate::values::http_values::{by_header, list, regex};
+use crate::values::regexes::groups;
 use crate::values::template::{replacement, template};
 
 /// Maximum number of edits of one header in one table.

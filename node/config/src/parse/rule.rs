@@ -6,9 +6,9 @@ use crate::keys::{self, CONDITIONS, RULE, policy_line};
 use crate::model::{Clients, Conditions, Fallback, Listed, Policy, Rule, UsableBelow};
 use crate::text::problem::{Fault, Report};
 use crate::values::host_patterns;
-use crate::values::http_values::groups;
 use crate::values::literals::Stem;
 use crate::values::path_index::PathIndex;
+use crate::values::regexes::groups;
 
 /// Maximum number of rules of one service. Those that name no beginning of a path are matched in turn.
 pub const RULES_MAX: usize = 10_000;

@@ -8,10 +8,10 @@ use std::path::PathBuf;
 
 use http::HeaderName;
 use ipnet::IpNet;
-use regex::bytes::{Regex, RegexBuilder};
 use toml::de::DeValue;
 
 use super::host_values::host;
+use super::regexes::check_regex;
 use crate::model::{
     BasicAuth, ByteSize, Clients, Compress, HeaderCondition, HeaderTest, LIST_FILE, ListOf, Listed,
     SharedFile,
@@ -27,8 +27,6 @@ pub const HEADERS_MAX: usize = 64;
 pub const LOGGED_HEADERS_MAX: usize = 16;
 /// Maximum length of a header's value, a URL, a path or a regular expression, in bytes.
 pub(crate) const VALUE_BYTES_MAX: usize = 8192;
-/// Maximum size of a compiled regular expression, in bytes. Each worker has a cache of up to this size.
-const REGEX_BYTES_MAX: usize = 1 << 20;
 
 type Checked<T> = Result<T, Fault>;
 
@@ -154,20 +152,6 @@ pub(crate) fn has_dot_segment(path: &str) -> bool {
     path.split('/').skip(1).any(|segment| matches!(segment, "." | ".."))
 }
 
-/// Compiles a regular expression of a rule. Matching takes linear time.
-///
-/// # Errors
-/// Why the expression is invalid, in one line.
-pub fn compile_regex(pattern: &str, ignore_case: bool) -> Result<Regex, String> {
-    let mut builder = RegexBuilder::new(pattern);
-    // A decoded path may contain a line feed, which must not end a match of `.*`.
-    builder.unicode(false).case_insensitive(ignore_case).dot_matches_new_line(true);
-    builder.size_limit(REGEX_BYTES_MAX).dfa_size_limit(REGEX_BYTES_MAX).build().map_err(|error| {
-        let text = error.to_string();
-        text.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
-    })
-}
-
 pub(crate) fn regex(value: &DeValue<'_>) -> Checked<String> {
     let given = text_of(value, VALUE_BYTES_MAX, "'^/user/[0-9]+$'")?;
     let fault = |why| {
@@ -175,7 +159,7 @@ pub(crate) fn regex(value: &DeValue<'_>) -> Checked<String> {
         Fault::new(what, "docs/reference/rules.md describes the syntax")
     };
     // A rule that refuses compiles it without regard to case.
-    [false, true].into_iter().try_for_each(|fold| compile_regex(&given, fold).map(drop)).map_err(fault)?;
+    [false, true].into_iter().try_for_each(|fold| check_regex(&given, fold)).map_err(fault)?;
     Ok(given)
 }
 
@@ -258,11 +242,6 @@ fn condition(subject: &str, name: String, value: &DeValue<'_>) -> Checked<Header
         _ => HeaderTest::OneOf(list(value, LIST_ENTRIES_MAX, |one| text_of(one, VALUE_BYTES_MAX, "\"1\""))?),
     };
     Ok(HeaderCondition { name, test })
-}
-
-/// The number of groups in a valid regular expression.
-pub(crate) fn groups(pattern: &str) -> usize {
-    compile_regex(pattern, false).map_or(0, |regex| regex.captures_len() - 1)
 }
 
 /// An empty list overrides the value of `[defaults.http]`.

@@ -10,6 +10,7 @@ pub mod literals;
 pub(crate) mod path_index;
 pub(crate) mod patterns;
 pub(crate) mod ports;
+pub(crate) mod regexes;
 pub(crate) mod server_url;
 pub(crate) mod static_files;
 pub(crate) mod template;

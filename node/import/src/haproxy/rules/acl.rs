@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use cygnet_config::model::ListOf;
-use cygnet_config::{ACL_ENTRIES_MAX, LIST_ENTRIES_MAX, compile_regex, list_entry};
+use cygnet_config::{ACL_ENTRIES_MAX, LIST_ENTRIES_MAX, check_regex, list_entry};
 
 use super::condition::Condition;
 use super::doubt::Fit;
@@ -107,7 +107,7 @@ pub(super) fn test(field: Field, patterns: Vec<Pattern>, ignores_case: bool) -> 
     let tests = Test::new(field, patterns, ignores_case).split();
     let is_invalid = |test: &Test| {
         let has_regex = test.patterns.iter().any(|pattern| matches!(pattern, Pattern::Regex(_)));
-        has_regex && compile_regex(&test.regex(), true).is_err()
+        has_regex && check_regex(&test.regex(), true).is_err()
     };
     if tests.iter().any(is_invalid) {
         return Condition::unknown("this regular expression");

@@ -1,6 +1,6 @@
 //! Reads the actions that change a header: `set-header` and its kin, and `reqadd`, `reqdel` and theirs of old versions.
 
-use cygnet_config::compile_regex;
+use cygnet_config::check_regex;
 
 use super::actions::{Clause, note_changes};
 use super::{Scope, format};
@@ -87,7 +87,7 @@ fn change(
     Ok(match action.get(0) {
         "replace-header" => {
             let regex = pcre::spanning(action.get(2));
-            let is_usable = pcre::is_portable(&regex) && compile_regex(&regex, false).is_ok();
+            let is_usable = pcre::is_portable(&regex) && check_regex(&regex, false).is_ok();
             match format::with_groups(&template.text) {
                 Some(to) if is_usable => edits::replace(regex, to),
                 _ => return Err("the regular expression has no translation".to_owned()),

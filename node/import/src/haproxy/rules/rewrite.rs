@@ -92,7 +92,7 @@ fn takes_whole_segments(regex: &str) -> bool {
 /// A new path of text and groups.
 fn whole_path(regex: &str, replacement: &str) -> Option<Rewrite> {
     let is_path = replacement.starts_with('/') && !replacement.contains(['%', '?', '#', '{', '}', ' ']);
-    if !is_path || !pcre::is_portable(regex) || cygnet_config::compile_regex(regex, true).is_err() {
+    if !is_path || !pcre::is_portable(regex) || cygnet_config::check_regex(regex, true).is_err() {
         return None;
     }
     Some(Rewrite {

@@ -1,7 +1,7 @@
 //! Tests of a request's path, and their translation from PCRE.
 
-use cygnet_config::compile_regex;
 use cygnet_config::model::ListOf;
+use cygnet_config::{check_regex, compile_regex};
 use regex::bytes::Regex;
 
 use crate::syntax::pcre;
@@ -20,7 +20,7 @@ impl Pattern {
         // One spelling lets a `rewrite` repeat the pattern of its location.
         let pattern = pattern.strip_suffix('$').filter(|it| it.ends_with("(.*)")).unwrap_or(pattern);
         let pattern = if ignores_case { format!("(?i){pattern}") } else { pattern.to_owned() };
-        compile_regex(&pattern, true).and_then(|_| compile_regex(&pattern, false)).ok().map(Self)
+        check_regex(&pattern, true).and_then(|()| compile_regex(&pattern, false)).ok().map(Self)
     }
 
     /// Cygnet's variable for the group with this number or name.

@@ -167,7 +167,7 @@ pub(super) fn host_regex(pattern: &str) -> Option<String> {
     let tokens =
         pcre::tokens(pattern).into_iter().map(|token| if token == "$" { r"\.?(:[0-9]*)?$" } else { token });
     let regex = format!("(?i){}", tokens.collect::<String>());
-    (pcre::is_portable(&regex) && cygnet_config::compile_regex(&regex, true).is_ok()).then_some(regex)
+    (pcre::is_portable(&regex) && cygnet_config::check_regex(&regex, true).is_ok()).then_some(regex)
 }
 
 fn file(path: &str, scope: &Scope<'_>, constants: &Constants) -> Option<Condition> {
