@@ -9,17 +9,20 @@ use cygnet_traffic::plan::{findings, findings_in_text, undeclared_exceptions};
 use crate::draft::{Item, SERVICES, Table, Value};
 use crate::input::{Error, Files};
 use crate::protection::CONDITIONS;
-use crate::prune::{blame, enclosing_sources, itemize};
+use crate::prune::{Parsed, blame, enclosing_sources, itemize};
 use crate::report::secrets::without_queries;
 use crate::report::{Notes, Severity};
 
 /// Maximum number of mistakes that get a note. Finding the line of each takes a pass of the parser.
 const REPORTED_MAX: usize = 20;
 
-/// The draft has been pruned, so it is valid.
-pub(super) fn check(cluster: &mut Table, files: &Files, notes: &mut Notes) -> Result<(), Error> {
-    let mut itemized = itemize(cluster)?;
-    let Ok(mut model) = parse_cluster(&itemized.text, CLUSTER_FILE) else { return Ok(()) };
+pub(super) fn check(
+    cluster: &mut Table,
+    parsed: Parsed,
+    files: &Files,
+    notes: &mut Notes,
+) -> Result<(), Error> {
+    let Parsed { mut itemized, mut model } = parsed;
     if let Some(declared) = with_exceptions(cluster, &model) {
         let longer = itemize(&declared)?;
         // A rule may now have more exceptions than the limit. Then its mistakes are reported instead.

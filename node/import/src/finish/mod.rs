@@ -9,6 +9,7 @@ mod old_defaults;
 pub(crate) mod outcome;
 pub(crate) mod summary;
 
+use cygnet_config::model::ClusterConfig;
 use cygnet_config::{
     CLUSTER_FILE, NODE_FILE, Problem, SERVERS_IN_ALL_MAX, SERVICES_MAX, check_against_node, locate_all,
     mistyped_addresses, parse_cluster, parse_node,
@@ -24,7 +25,7 @@ use crate::output::render::{self, Itemized};
 use crate::output::{defaults, parts};
 use crate::pair::Node;
 use crate::protection;
-use crate::prune::{itemize, prune};
+use crate::prune::{Parsed, prune};
 
 pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<ImportResult, Error> {
     let Context { files, mut notes, mut draft, .. } = context;
@@ -42,19 +43,21 @@ pub(crate) fn finish(context: Context, mut nodes: Vec<Node>) -> Result<ImportRes
     protection::keep_letter_case(&mut draft.cluster, &mut notes);
     let planned = [draft.cluster.tables("service"), draft.cluster.tables("site"), &draft.left_out].concat();
     loop {
-        prune(&mut draft.cluster, &mut notes, |cluster| problems(cluster, &node_texts, CLUSTER_FILE))?;
+        prune(&mut draft.cluster, &mut notes, |cluster| cluster_problems(cluster, &node_texts))?;
         if !protection::close_fallbacks(&planned, &mut draft.cluster, &mut notes) {
             break;
         }
     }
-    let cluster = itemize(&draft.cluster)?.text;
+    let mut parsed = Parsed::of(&draft.cluster)?;
     for node in &mut nodes {
-        prune(&mut node.table, &mut notes, |node| problems(&cluster, &[node.to_owned()], NODE_FILE))?;
+        prune(&mut node.table, &mut notes, |node| node_problems(&parsed.model, node, NODE_FILE, node))?;
         node.table.for_each_source(&mut |directive| notes.translated(directive));
     }
     draft.cluster.for_each_source(&mut |directive| notes.translated(directive));
-    first_match::keep(&mut draft.cluster)?;
-    mistakes::check(&mut draft.cluster, &files, &mut notes)?;
+    if first_match::keep(&mut draft.cluster, &parsed.model) {
+        parsed = Parsed::of(&draft.cluster)?;
+    }
+    mistakes::check(&mut draft.cluster, parsed, &files, &mut notes)?;
     certificates::check(&mut draft, &files, &mut notes);
     add_socket_steps(&mut draft);
     let sites = summary::summarize(&planned, &draft.cluster, &notes);
@@ -106,19 +109,24 @@ fn check_limits(cluster: &Table) -> Result<(), Error> {
     Err(Error::new(what, "split them over several clusters"))
 }
 
-/// The problems that `config check` would find in one of the two kinds of file.
-fn problems(cluster_text: &str, node_texts: &[String], file: &str) -> Vec<Problem> {
-    let cluster = match parse_cluster(cluster_text, CLUSTER_FILE) {
+/// The problems that `config check` would find in the cluster file.
+fn cluster_problems(text: &str, node_texts: &[String]) -> Vec<Problem> {
+    let cluster = match parse_cluster(text, CLUSTER_FILE) {
         Ok(cluster) => cluster,
         Err(problems) => return problems,
     };
-    let mut problems = mistyped_addresses(&cluster, cluster_text, CLUSTER_FILE);
+    let mut problems = mistyped_addresses(&cluster, text, CLUSTER_FILE);
     for node_text in node_texts {
-        let mut found =
-            parse_node(node_text, NODE_FILE).map_or_else(|it| it, |node| check_against_node(&node, &cluster));
-        found.retain(|problem| problem.file == file);
-        locate_all(&mut found, file, file, if file == NODE_FILE { node_text } else { cluster_text });
-        problems.append(&mut found);
+        problems.extend(node_problems(&cluster, node_text, CLUSTER_FILE, text));
     }
     problems
+}
+
+/// The problems that a node has with the cluster, as far as they lie in `file`, which has this `text`.
+fn node_problems(cluster: &ClusterConfig, node_text: &str, file: &str, text: &str) -> Vec<Problem> {
+    let mut found =
+        parse_node(node_text, NODE_FILE).map_or_else(|it| it, |node| check_against_node(&node, cluster));
+    found.retain(|problem| problem.file == file);
+    locate_all(&mut found, file, file, text);
+    found
 }

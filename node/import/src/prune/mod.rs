@@ -8,7 +8,8 @@ mod headers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cygnet_config::{Problem, TEXT_BYTES_MAX};
+use cygnet_config::model::ClusterConfig;
+use cygnet_config::{CLUSTER_FILE, Problem, TEXT_BYTES_MAX, parse_cluster};
 
 use cut::Cut;
 
@@ -34,12 +35,7 @@ pub(crate) fn prune(
 ) -> Result<(), Error> {
     let mut rounds = 0..ROUNDS_MAX;
     loop {
-        let mut problems = if root.is_large() { batches::problems(root, &parse) } else { Vec::new() };
-        if problems.is_empty() {
-            let itemized = itemize(root)?;
-            let with_path = |problem| (itemized.path_of(&problem).cloned().unwrap_or_default(), problem);
-            problems.extend(parse(&itemized.text).into_iter().map(with_path));
-        }
+        let problems = problems(root, &parse)?;
         let Some((_, first_problem)) = problems.first() else { return Ok(()) };
         let mut refused = BTreeMap::new();
         for (path, problem) in problems.iter().filter(|(path, _)| !path.is_empty()) {
@@ -62,6 +58,35 @@ pub(crate) fn prune(
         }
         for (service, problem) in left_out.iter().rev() {
             remove(root, service, problem, notes);
+        }
+    }
+}
+
+/// The problems of a draft, each with the path of its piece. A valid draft is parsed only once.
+fn problems(root: &Table, parse: &impl Fn(&str) -> Vec<Problem>) -> Result<Vec<(Path, Problem)>, Error> {
+    let of_whole = itemize(root).map(|itemized| {
+        let with_path = |problem| (itemized.path_of(&problem).cloned().unwrap_or_default(), problem);
+        Vec::from_iter(parse(&itemized.text).into_iter().map(with_path))
+    });
+    if !root.is_large() || of_whole.as_ref().is_ok_and(Vec::is_empty) {
+        return of_whole;
+    }
+    let of_batches = batches::problems(root, parse);
+    if of_batches.is_empty() { of_whole } else { Ok(of_batches) }
+}
+
+/// A pruned draft, as the parser gets it and as it reads it.
+pub(crate) struct Parsed {
+    pub(crate) itemized: Itemized,
+    pub(crate) model: ClusterConfig,
+}
+
+impl Parsed {
+    pub(crate) fn of(root: &Table) -> Result<Self, Error> {
+        let itemized = itemize(root)?;
+        match parse_cluster(&itemized.text, CLUSTER_FILE) {
+            Ok(model) => Ok(Self { itemized, model }),
+            Err(problems) => Err(invalid(&problems[0])),
         }
     }
 }
@@ -267,4 +292,29 @@ fn take(table: &mut Table, key: &str, index: Option<usize>) -> Option<Item> {
         table.remove(key);
     }
     Some(taken)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn a_large_draft_without_problems_is_parsed_once() {
+        let mut root = Table::default();
+        for number in 0..1000 {
+            let mut site = Table::default();
+            site.set("names", vec![format!("s{number}.test")], None);
+            root.push("site", site);
+        }
+        assert!(root.is_large());
+        let parses = Cell::new(0);
+        let parse = |_: &str| {
+            parses.set(parses.get() + 1);
+            Vec::new()
+        };
+        assert!(problems(&root, &parse).is_ok_and(|found| found.is_empty()));
+        assert_eq!(parses.get(), 1);
+    }
 }

@@ -7,8 +7,13 @@ const PATTERN_BYTES_MAX: usize = 4096;
 
 /// Whether `name` matches a pattern with `*`, `?`, `[a-z]` and `[!a-z]`. A malformed pattern matches only itself.
 pub(crate) fn matches(pattern: &str, name: &str) -> bool {
-    if !pattern.contains(['*', '?', '[']) || pattern.len() > PATTERN_BYTES_MAX {
+    let wildcard = pattern.bytes().position(|byte| matches!(byte, b'*' | b'?' | b'['));
+    let Some(wildcard) = wildcard.filter(|_| pattern.len() <= PATTERN_BYTES_MAX) else {
         return pattern == name;
+    };
+    // Each directive meets hundreds of patterns, and few are worth compiling.
+    if !name.starts_with(&pattern[..wildcard]) {
+        return false;
     }
     // The C library also negates with `^`, and gives `**` no meaning of its own.
     let portable = pattern.replace("[^", "[!").replace("**", "*");
