@@ -9,6 +9,7 @@ pub(crate) mod cluster_file;
 mod drains;
 pub(crate) mod file_reload;
 pub mod guard;
+mod history;
 pub mod lint;
 mod lockouts;
 pub mod merge;

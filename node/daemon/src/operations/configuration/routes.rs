@@ -8,22 +8,22 @@ use axum::extract::State;
 use axum::extract::connect_info::ConnectInfo;
 use axum::response::Response;
 use axum::routing::{get, post};
-use cygnet_config::diff::{ChangeSize, changed_files, diff};
 use cygnet_config::finding::{Cause, Finding};
-use cygnet_config::model::{ClusterConfig, NodeConfig};
+use cygnet_config::model::NodeConfig;
 use cygnet_config::shortened;
 use serde::Deserialize;
 
 use super::change::rollback::roll_back;
 use super::change::{self, Change, Examined, Force, Order, Origin, Review};
+use super::history::Changes;
 use crate::base::api::audit::{Command, command};
 use crate::base::api::handler::body;
 use crate::base::api::roles::{ConnectedCaller, Role};
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::api::{ApiResult, AuditEntry, Body, Params, params, respond};
 use crate::types::configuration::{
-    Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigEntry, ConfigHistory, ConfigText,
-    ConfigVersion, ConfirmConfig, Depth, NodeApplied, RollBack, Scope, Sources,
+    Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigHistory, ConfigText, ConfigVersion,
+    ConfirmConfig, Depth, NodeApplied, RollBack, Scope, Sources,
 };
 use crate::types::facts::{Facts, ServiceFacts};
 
@@ -102,7 +102,7 @@ pub trait ConfigApi: Send + Sync + 'static {
 pub fn routes<A: ConfigApi>(api: Arc<A>) -> Router {
     Router::new()
         .route("/v1/config", get(show::<A>))
-        .route("/v1/config/history", get(history::<A>))
+        .route("/v1/config/history", get(history::<A>).with_state((Arc::clone(&api), Arc::default())))
         .route("/v1/config/check", post(check::<A>))
         .route("/v1/config/diff", post(show_diff::<A>))
         .route("/v1/config/apply", post(apply::<A>))
@@ -139,32 +139,13 @@ async fn show<A: ConfigApi>(
     .await
 }
 
-async fn history<A: ConfigApi>(State(api): State<Arc<A>>) -> Response {
+async fn history<A: ConfigApi>(State((api, changes)): State<(Arc<A>, Arc<Changes>)>) -> Response {
     respond(async {
         let versions = api.history().await?;
         let confirmation = api.facts().config.confirmation;
-        Ok(ConfigHistory { versions: with_sizes(versions), confirmation })
+        Ok(ConfigHistory { versions: changes.describe(versions), confirmation })
     })
     .await
-}
-
-/// Adds the size of each change, newest first. The very first version is compared with an empty
-/// configuration.
-fn with_sizes(versions: Vec<ConfigVersion>) -> Vec<ConfigEntry> {
-    let read = |version: &ConfigVersion| cygnet_config::parse_cluster(&version.text, "").ok();
-    // Only two models exist at a time.
-    let mut before =
-        versions.last().filter(|oldest| oldest.entry.version == 1).map(|_| ClusterConfig::default());
-    let entry = |version: ConfigVersion| {
-        let after = read(&version);
-        let change = before.as_ref().zip(after.as_ref()).map(|(old, new)| ChangeSize::of(&diff(old, new)));
-        let files = before.as_ref().zip(after.as_ref()).map(|(old, new)| changed_files(old, new));
-        before = after;
-        ConfigEntry { change, files: files.unwrap_or_default(), ..version.entry }
-    };
-    let mut entries: Vec<_> = versions.into_iter().rev().map(entry).collect();
-    entries.reverse();
-    entries
 }
 
 async fn check<A: ConfigApi>(
