@@ -26,6 +26,8 @@ use cygnet_config::DEFAULT_API;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode, Reply, SCHEMA};
 use cygnet_daemon::base::api::{REQUEST_TIME_MAX, ShortPath, is_listening};
 use cygnet_daemon::run::standalone::Directory;
+use cygnet_daemon::types::facts::Facts;
+use cygnet_daemon::types::servers::{ServerList, ServerView};
 
 /// Time limit for the response to a query.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -150,6 +152,17 @@ impl Client {
 
     pub(super) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
         self.block_on(self.request(Method::GET, path, Bytes::new(), READ_TIMEOUT))
+    }
+
+    /// The part of the status that is about the nodes. Its cost does not grow with the number of services.
+    pub(super) fn node_facts(&self) -> Result<Facts, ApiError> {
+        self.get("/v1/status?services=false")
+    }
+
+    /// The servers of one service, or of all.
+    pub(super) fn servers(&self, service: Option<&str>) -> Result<Vec<ServerView>, ApiError> {
+        let path = with_query("/v1/servers", &[("service", service.map(str::to_owned))]);
+        self.get(&path).map(|list: ServerList| list.servers)
     }
 
     /// Sends a request that the node takes `extra` time for; `None` if `cancel` completes first.

@@ -6,9 +6,11 @@ use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::compat::release_of;
 use cygnet_daemon::operations::configuration::change::of_preflight;
 use cygnet_daemon::types::configuration::{ConfigChecked, ConfigDiff, ConfigText};
+use cygnet_daemon::types::servers::SetServer;
 use serde::Deserialize;
 
 use crate::Session;
+use crate::client::Client;
 
 /// The request for a node's version.
 pub(crate) const VERSION_PATH: &str = "/v1/status";
@@ -38,6 +40,26 @@ pub(crate) fn explain_missing_route(error: ApiError) -> ApiError {
         "the node runs an older release, which lacks this command",
         "upgrade it first",
     )
+}
+
+/// Sets servers on a node that has refused their batch with `error`, if it lacks that route.
+pub(crate) fn set_one_by_one(
+    error: ApiError,
+    changes: &[SetServer],
+    client: &Client,
+) -> Result<(), ApiError> {
+    if error.code != ErrorCode::NotFound || error.error != "no such resource" {
+        return Err(error);
+    }
+    for (done, change) in changes.iter().enumerate() {
+        client.post::<SetServer>("/v1/servers", change).map_err(|mut error| {
+            if done > 0 {
+                error.error += &format!("; only {done} of its {} servers are set", changes.len());
+            }
+            error
+        })?;
+    }
+    Ok(())
 }
 
 /// Turns the sentences of a node that sends no findings into such.

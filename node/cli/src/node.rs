@@ -11,9 +11,8 @@ use super::switchover::{broken_flows, connection_effect, facts_after_upgrades, p
 use super::{Session, wait};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::Admin;
-use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::drain::{NodeSet, SetNode};
-use cygnet_daemon::types::facts::MemberFacts;
+use cygnet_daemon::types::facts::{Facts, MemberFacts};
 
 /// `cygnet node`.
 #[derive(Debug, Args)]
@@ -97,8 +96,8 @@ fn build_request(admin: Admin, session: &Session<'_>) -> SetNode {
 }
 
 fn list(session: &mut Session<'_>) -> CommandResult {
-    let status: Status = session.client.get("/v1/status")?;
-    let members = &status.facts.members;
+    let facts = session.client.node_facts()?;
+    let members = &facts.members;
     if session.screen.write_if_json(&serde_json::json!({ "nodes": members }))? {
         return Ok(Exit::Ok);
     }
@@ -108,7 +107,7 @@ fn list(session: &mut Session<'_>) -> CommandResult {
         table.row(vec![
             Cell::from(&member.name),
             Cell::from(member.address),
-            state_cell(member, &status),
+            state_cell(member, &facts),
             Cell::from(or_dash(report.map(|report| format!("v{}", report.config_version)))),
             Cell::from(or_dash(report.map(|report| report.connections))),
             Cell::from(match member.heard_age_ms {
@@ -122,8 +121,7 @@ fn list(session: &mut Session<'_>) -> CommandResult {
     Ok(Exit::Ok)
 }
 
-fn state_cell(member: &MemberFacts, status: &Status) -> Cell {
-    let facts = &status.facts;
+fn state_cell(member: &MemberFacts, facts: &Facts) -> Cell {
     let reported = member.report.as_ref().map(|report| (report.ready, report.ready_reason.as_str()));
     let reported = if member.here { Some((facts.ready, facts.ready_reason.as_str())) } else { reported };
     match reported {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use cygnet_traffic::health::Health;
 
-use super::client::with_query;
+use super::client::Client;
 use super::counts::{self, Drain, WithCounts};
 use super::exit::{CommandResult, Exit};
 use super::output::{Cell, Colour, ColumnSpec, Screen, Table, or_dash};
@@ -16,7 +16,6 @@ use super::{Session, machine, server_address, server_group, server_wait, wait};
 use cygnet_daemon::base::age::age;
 use cygnet_daemon::base::api::types::{Admin, ApiError, ErrorCode};
 use cygnet_daemon::features::servers::routes::known_server;
-use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::types::counts::{CountsQuery, Upstream};
 use cygnet_daemon::types::health::CheckView;
 use cygnet_daemon::types::machines::{MachineSet, SetMachine};
@@ -141,7 +140,7 @@ pub(super) fn run(args: &ServerArgs, session: &mut Session<'_>) -> CommandResult
         None => machine::ready(first, wait, session),
     }?;
     if !session.screen.is_json()
-        && let Ok(Status { facts, .. }) = session.client.get("/v1/status")
+        && let Ok(facts) = session.client.node_facts()
         && let Some(line) = facts.config.describe_pending_drains()
     {
         session.screen.print_advice("", 2, &line, "")?;
@@ -179,8 +178,7 @@ impl Selection {
 /// Whether the first of several words means a service. Its name takes precedence over that of a machine. A word that is
 /// neither may be a service that has left the configuration, and still has drains.
 fn is_service(word: &str, session: &Session<'_>) -> Result<bool, ApiError> {
-    let ServerList { servers } = session.client.get("/v1/servers")?;
-    if servers.iter().any(|server| server.service == word) {
+    if !servers_if_any(Some(word), &session.client)?.is_empty() {
         return Ok(true);
     }
     if word.parse::<IpAddr>().is_ok() || word.contains([':', '/']) {
@@ -199,6 +197,14 @@ fn is_service(word: &str, session: &Session<'_>) -> Result<bool, ApiError> {
     Ok(found.is_err_and(|error| error.code == ErrorCode::NotFound))
 }
 
+/// The servers of one service, or of all. A service that does not exist has none.
+pub(super) fn servers_if_any(service: Option<&str>, client: &Client) -> Result<Vec<ServerView>, ApiError> {
+    match client.servers(service) {
+        Err(error) if error.code == ErrorCode::NotFound => Ok(Vec::new()),
+        result => result,
+    }
+}
+
 impl SetArgs {
     /// Whether the command names servers by their address. An IP address without a service names a machine.
     pub(super) fn names_address(&self, session: &Session<'_>) -> Result<bool, ApiError> {
@@ -208,8 +214,7 @@ impl SetArgs {
 }
 
 fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> CommandResult {
-    let path = with_query("/v1/servers", &[("service", service.map(str::to_owned))]);
-    let mut response: ServerList = session.client.get(&path)?;
+    let mut response = ServerList { servers: session.client.servers(service)? };
     let total = response.servers.len();
     if failed {
         response.servers.retain(|server| describe_problem(server).is_some());
@@ -424,7 +429,7 @@ fn set(
     wait: Option<Duration>,
     session: &mut Session<'_>,
 ) -> CommandResult {
-    let ServerList { servers } = session.client.get("/v1/servers")?;
+    let servers = servers_if_any(Some(service), &session.client)?;
     let word = if admin == Admin::Drain { "drain" } else { "ready" };
     let change = SetServer {
         service: service.to_owned(),
@@ -439,6 +444,10 @@ fn set(
             let done: SetServer = session.client.post("/v1/servers", &change)?;
             session.screen.json_or_line(&done, &format!("{name} is set to {word}"))?;
             return Ok(Exit::Ok);
+        }
+        // The node's error names the services that exist.
+        Err(unknown) if servers.is_empty() => {
+            return Err(session.client.servers(Some(service)).err().unwrap_or(unknown).into());
         }
         known => known?,
     };
@@ -500,7 +509,7 @@ fn reinstate(change: &SetServer, dry_run: Option<bool>, session: &mut Session<'_
         Some(would_serve) => would_serve,
         None => {
             let _: SetServer = session.client.post("/v1/servers", change)?;
-            let ServerList { servers } = session.client.get("/v1/servers")?;
+            let servers = session.client.servers(Some(&change.service))?;
             !known_server(&servers, &change.service, &change.server)?.deposed
         }
     };

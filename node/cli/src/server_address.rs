@@ -8,14 +8,14 @@ use cygnet_base::names::FirstNames;
 use cygnet_config::shortened;
 use cygnet_daemon::base::api::types::{Admin, ApiError, ErrorCode};
 use cygnet_daemon::types::counts::CountsQuery;
-use cygnet_daemon::types::servers::{ServerList, ServerView, SetServer};
+use cygnet_daemon::types::servers::{ServerView, SetServer, SetServers};
 use serde::Serialize;
 
-use super::client::{Client, with_query};
+use super::client::Client;
 use super::counts::Drain;
 use super::exit::{CommandResult, Exit};
-use super::server::{SetArgs, would_get_writers};
-use super::{Session, server_wait};
+use super::server::{SetArgs, servers_if_any, would_get_writers};
+use super::{Session, compat, server_wait};
 
 /// Whether a word means the address of a server. A server's name takes precedence, and may look like an IP address.
 pub(super) fn is_address(service: Option<&str>, word: &str, client: &Client) -> Result<bool, ApiError> {
@@ -23,8 +23,7 @@ pub(super) fn is_address(service: Option<&str>, word: &str, client: &Client) -> 
     if !is_ip && !word.contains([':', '/']) {
         return Ok(false);
     }
-    let ServerList { mut servers } = client.get("/v1/servers")?;
-    servers.retain(|server| service.is_none_or(|service| service == server.service));
+    let servers = servers_if_any(service, client)?;
     let is_name = servers.iter().any(|server| server.name == word);
     Ok(!is_name && (!is_ip || servers.iter().any(|server| has_address(server, word))))
 }
@@ -53,8 +52,7 @@ pub(super) fn find(
     address: &str,
     client: &Client,
 ) -> Result<(Vec<ServerView>, Vec<ServerView>), ApiError> {
-    let ServerList { servers } =
-        client.get(&with_query("/v1/servers", &[("service", service.map(str::to_owned))]))?;
+    let servers = client.servers(service)?;
     let (found, others): (Vec<_>, Vec<_>) =
         servers.into_iter().partition(|server| has_address(server, address));
     if found.is_empty() {
@@ -170,14 +168,13 @@ pub(super) fn left_without_server<'s>(drained: &'s [ServerView], others: &[Serve
 }
 
 /// Sends every change, also one that looks needless: the list may be outdated, and only the node can find that out.
+/// They all have the same setting and author.
 pub(super) fn commit(changes: &[SetServer], client: &Client) -> Result<(), ApiError> {
-    for (done, change) in changes.iter().enumerate() {
-        client.post::<SetServer>("/v1/servers", change).map_err(|mut error| {
-            if done > 0 {
-                error.error += &format!("; only {done} of its {} servers are set", changes.len());
-            }
-            error
-        })?;
+    let Some(SetServer { admin, author, .. }) = changes.first() else { return Ok(()) };
+    let servers = changes.iter().map(SetServer::name).collect();
+    let request = SetServers { servers, admin: *admin, author: author.clone() };
+    match client.post::<SetServers>("/v1/servers/batch", &request) {
+        Ok(_) => Ok(()),
+        Err(error) => compat::set_one_by_one(error, changes, client),
     }
-    Ok(())
 }

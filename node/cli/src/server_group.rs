@@ -28,21 +28,25 @@ struct GroupSet {
 }
 
 impl GroupSet {
-    fn is_on_machine(&self, service: &str, name: &str) -> bool {
-        let mut there = self.machines.iter().flat_map(|machine| &machine.servers);
-        there.any(|one| one.service == service && one.server == name)
+    /// The service and the name of each server on the machines.
+    fn on_machines(&self) -> BTreeSet<(&str, &str)> {
+        let there = self.machines.iter().flat_map(|machine| &machine.servers);
+        there.map(|one| (&*one.service, &*one.server)).collect()
     }
 
-    fn has(&self, ServerView { service, name, .. }: &ServerView) -> bool {
-        self.is_on_machine(service, name)
-            || self.servers.iter().any(|one| one.service == *service && one.server == *name)
+    /// The same for all servers of the group.
+    fn members(&self) -> BTreeSet<(&str, &str)> {
+        let mut members = self.on_machines();
+        members.extend(self.servers.iter().map(|one| (&*one.service, &*one.server)));
+        members
     }
 
     /// No server is counted twice.
     fn queries(&self) -> Vec<CountsQuery> {
         let of_machine =
             |set: &MachineSet| CountsQuery { machine: Some(set.address), ..CountsQuery::default() };
-        let single = self.servers.iter().filter(|one| !self.is_on_machine(&one.service, &one.server));
+        let on_machines = self.on_machines();
+        let single = self.servers.iter().filter(|one| !on_machines.contains(&(&*one.service, &*one.server)));
         let single = single.map(|one| CountsQuery {
             service: Some(one.service.clone()),
             server: Some(one.server.clone()),
@@ -62,7 +66,9 @@ pub(super) fn set(
     let ServerList { servers } = session.client.get("/v1/servers")?;
     let group = look_up(each, setting, &servers, session)?;
     let name = each.iter().map(|one| &*one.server).collect::<Vec<_>>().join(", ");
-    let (members, others): (Vec<_>, Vec<_>) = servers.into_iter().partition(|server| group.has(server));
+    let names = group.members();
+    let (members, others): (Vec<_>, Vec<_>) =
+        servers.into_iter().partition(|server| names.contains(&(&*server.service, &*server.name)));
     if !setting.dry_run {
         let lost = server_address::left_without_server(&members, &others);
         if setting.admin == Admin::Drain && !lost.is_empty() {

@@ -8,8 +8,9 @@ use cygnet_traffic::health::Health;
 use super::Session;
 use super::counts::{OUTAGE_MAX, POLL_INTERVAL};
 use super::exit::Stop;
+use super::server::servers_if_any;
 use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::types::servers::{ServerList, ServerView};
+use cygnet_daemon::types::servers::ServerView;
 
 /// Polls until all `servers`, each given by its service and name, are up. Without a `timeout` it does not wait.
 ///
@@ -23,13 +24,15 @@ pub(super) fn until_up(
 ) -> Result<(), Stop> {
     let Some(timeout) = timeout.filter(|_| !servers.is_empty()) else { return Ok(()) };
     session.screen.out.flush()?;
+    let only_service = servers.first().map(|(service, _)| *service);
+    let only_service = only_service.filter(|first| servers.iter().all(|(service, _)| service == first));
     let started = Instant::now();
     let mut responded = started;
     loop {
-        match session.client.get::<ServerList>("/v1/servers") {
+        match servers_if_any(only_service, &session.client) {
             Ok(list) => {
                 responded = Instant::now();
-                let obstacles = obstacles(&list.servers, servers);
+                let obstacles = obstacles(&list, servers);
                 if obstacles.is_empty() {
                     break;
                 }

@@ -138,3 +138,49 @@ fn connections_are_selected_by_an_address_only_if_names_can_say_the_same() {
         ran.err
     );
 }
+
+/// 200 sites, each with the same two servers.
+fn many_sites() -> Served {
+    let served = Served::start();
+    let of_site = |site: usize| {
+        [("s1", 11), ("s2", 12)]
+            .map(|(name, last)| ServerView { service: format!("site{site}"), ..server(name, last) })
+    };
+    served.node.world().servers = (0..200).flat_map(of_site).collect();
+    served
+}
+
+#[test]
+fn a_command_about_one_site_has_no_other_one_described() {
+    for words in
+        ["list --service site7", "drain site7 s1", "drain site7 10.1.0.11:8080", "ready site7 s1 --wait"]
+    {
+        let served = many_sites();
+        let ran = run(&served, &Vec::from_iter(["server"].into_iter().chain(words.split(' '))));
+        assert_eq!(ran.exit, Exit::Ok, "{words}: {}", ran.err);
+        assert!(served.node.world().servers_described < 20, "{words}");
+    }
+}
+
+#[test]
+fn an_address_in_many_sites_is_drained_by_one_request() {
+    let served = many_sites();
+    assert_eq!(run(&served, &["server", "drain", "10.1.0.11:8080"]).exit, Exit::Ok);
+    assert_eq!(drained(&served).len(), 200);
+    let world = served.node.world();
+    assert!(world.servers_described <= 3 * world.servers.len());
+    let commands = Vec::from_iter(world.commands.after(0).into_iter().map(|event| event.what));
+    assert_eq!(commands, ["cygnet server drain site0 s1, site1 s1, site2 s1 and 197 more: done"]);
+}
+
+#[test]
+fn an_unknown_service_is_refused_with_those_that_exist() {
+    for words in [["drain", "webb", "s1"], ["ready", "webb", "s1"], ["list", "--service", "webb"]] {
+        let ran = run(&served(), &[&["server"], &words[..]].concat());
+        assert!(
+            ran.err.contains("no service webb") && ran.err.contains("web, shop, db"),
+            "{words:?}: {}",
+            ran.err
+        );
+    }
+}

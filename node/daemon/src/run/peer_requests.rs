@@ -93,7 +93,9 @@ impl PeerRequests {
             PeerRequest::Connections(query) => {
                 connections::routes::here(&**connections, &query).await.map(PeerResponse::Connections)
             }
-            PeerRequest::Counts(query) => Ok(PeerResponse::Counts(connections.count_here(&query).await)),
+            PeerRequest::Counts(query) => {
+                Ok(PeerResponse::Counts(connections.count_here(&query).await.shortened()))
+            }
             PeerRequest::EndConnections(request) => connections::routes::end_here(&**connections, &request)
                 .await
                 .map(PeerResponse::ConnectionsEnded),

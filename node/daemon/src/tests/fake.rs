@@ -55,7 +55,7 @@ use cygnet_daemon::types::facts::Facts;
 use cygnet_daemon::types::hooks::{HookList, HookTested, HookView, TestHook};
 use cygnet_daemon::types::machines::{MachineDrain, MachineFacts, SetMachine};
 use cygnet_daemon::types::responses::RecentResponses;
-use cygnet_daemon::types::servers::{ServerView, SetServer};
+use cygnet_daemon::types::servers::{ServerName, ServerView};
 use cygnet_daemon::types::switchover::{SwitchOver, SwitchedOver};
 use cygnet_daemon::types::upgrade::{Program, Upgrade, Upgraded};
 use cygnet_ha::vip::Role;
@@ -77,6 +77,8 @@ pub(crate) struct World {
     pub(crate) facts: Facts,
     pub(crate) versions: Vec<ConfigVersion>,
     pub(crate) servers: Vec<ServerView>,
+    /// How many servers the node has described, in all requests together.
+    pub(crate) servers_described: usize,
     pub(crate) clients: Vec<ClientView>,
     pub(crate) events: Vec<Event>,
     /// The log for the events of commands.
@@ -140,6 +142,7 @@ impl World {
             facts: facts(),
             versions: vec![ConfigVersion { entry, text: CLUSTER.into() }],
             servers: vec![server("s1", 11), server("s2", 12)],
+            servers_described: 0,
             clients: (1..=5).map(client).collect(),
             commands: EventLog::default(),
             remembered: Vec::new(),
@@ -277,8 +280,11 @@ impl ConfigApi for FakeNode {
 }
 
 impl ServersApi for FakeNode {
-    fn servers(&self) -> ApiResult<Vec<ServerView>> {
-        Ok(self.world().servers.clone())
+    fn servers_of(&self, is_wanted: impl Fn(&str) -> bool) -> ApiResult<Vec<ServerView>> {
+        let mut world = self.world();
+        let servers: Vec<_> = world.servers.iter().filter(|it| is_wanted(&it.service)).cloned().collect();
+        world.servers_described += servers.len();
+        Ok(servers)
     }
 
     fn reinstate(&self, service: &str, server: &str) -> bool {
@@ -308,13 +314,14 @@ impl ServersApi for FakeNode {
         false
     }
 
-    async fn set_server(&self, change: SetServer) -> ApiResult<()> {
+    async fn set_servers(&self, names: Vec<ServerName>, admin: Admin) -> ApiResult<()> {
         let mut world = self.world();
         world.refuse()?;
-        let is_meant =
-            |server: &&mut ServerView| server.service == change.service && server.name == change.server;
+        let is_meant = |server: &&mut ServerView| {
+            names.iter().any(|it| it.service == server.service && it.server == server.name)
+        };
         for server in world.servers.iter_mut().filter(is_meant) {
-            set_admin(server, change.admin);
+            set_admin(server, admin);
         }
         Ok(())
     }

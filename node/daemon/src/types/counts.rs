@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::connections::SilentNode;
 
+/// Maximum number of servers without connections that a node reports to another one.
+const IDLE_SENT_MAX: usize = 1024;
+
 /// A server of a service, at one address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Upstream {
@@ -39,6 +42,12 @@ pub struct CountsQuery {
 }
 
 impl CountsQuery {
+    /// Whether the filters select a server of a service that they select.
+    pub(crate) fn selects(&self, server: &str, machine: Option<IpAddr>) -> bool {
+        self.server.as_ref().is_none_or(|wanted| wanted == server)
+            && self.machine.is_none_or(|wanted| machine == Some(wanted.to_canonical()))
+    }
+
     /// Whether the response has this count.
     #[must_use]
     pub fn includes(&self, count: &ServerCount) -> bool {
@@ -47,8 +56,7 @@ impl CountsQuery {
             return count.connections > 0;
         }
         self.service.as_ref().is_none_or(|service| *service == upstream.service)
-            && self.server.as_ref().is_none_or(|server| *server == upstream.server)
-            && self.machine.is_none_or(|machine| upstream.machine() == Some(machine.to_canonical()))
+            && self.selects(&upstream.server, upstream.machine())
     }
 }
 
@@ -95,6 +103,18 @@ impl Counts {
         }
     }
 
+    /// Leaves out idle servers, so that the counts of a machine with thousands of them fit into a message between nodes.
+    /// Those that may still get clients are the last to go, because `server drain --wait` must wait for them.
+    #[must_use]
+    pub(crate) fn shortened(mut self) -> Self {
+        let kept = self.servers.iter().filter(|count| count.connections > 0).count() + IDLE_SENT_MAX;
+        if self.servers.len() > kept {
+            self.servers.sort_by_key(|count| (count.connections == 0, count.drained && !count.bound_clients));
+            self.servers.truncate(kept);
+        }
+        self
+    }
+
     /// Sums the connections by a key.
     pub fn sums<'c, K: Ord>(&'c self, key: impl Fn(&'c ServerCount) -> K) -> BTreeMap<K, u64> {
         let mut sums = BTreeMap::new();
@@ -128,4 +148,24 @@ impl Counts {
 #[must_use]
 pub fn plural(connections: u64) -> String {
     if connections == 1 { "1 connection".to_owned() } else { format!("{connections} connections") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_counts_for_another_node_keep_all_that_a_drain_waits_for() {
+        let count = |number: usize| ServerCount {
+            node: "lb2".into(),
+            upstream: Upstream::new(&format!("s{number}"), "web1", &"10.0.0.11:80"),
+            bound_clients: number == 19_997,
+            connections: u64::from(number == 19_998),
+            drained: number != 19_999,
+            removed: false,
+        };
+        let sent = Counts { servers: (0..20_000).map(count).collect(), ..Counts::default() }.shortened();
+        assert_eq!(sent.servers.len(), IDLE_SENT_MAX + 1);
+        assert!((19_997..20_000).all(|number| sent.servers.contains(&count(number))));
+    }
 }

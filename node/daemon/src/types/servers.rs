@@ -190,6 +190,32 @@ pub struct SetServer {
     pub author: String,
 }
 
+/// `POST /v1/servers/batch`: one setting for several servers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetServers {
+    pub servers: Vec<ServerName>,
+    /// The new setting.
+    pub admin: Admin,
+    /// The author of the change.
+    pub author: String,
+}
+
+/// Identifies a server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ServerName {
+    pub service: String,
+    pub server: String,
+}
+
+impl SetServer {
+    #[must_use]
+    pub fn name(&self) -> ServerName {
+        ServerName { service: self.service.clone(), server: self.server.clone() }
+    }
+}
+
 /// An operator's setting. It is stored and sent in this form while it cannot be committed.
 ///
 /// Its stamp orders it among the others (`cygnet_ha::state::drain_order`). One that was stored by 0.3.0 or earlier has none, which reads as 0.

@@ -113,3 +113,25 @@ fn a_dead_server_stays_down_through_an_upgrade() {
     assert!(user.cygnet("upgrade").ok());
     assert!(is_down());
 }
+
+#[test]
+fn an_address_is_drained_and_restored_in_many_sites_by_one_command() {
+    let mut user = User::ordinary();
+    let listen = user.listen;
+    let leaving = server("leaving");
+    let staying = server("staying");
+    let site = |number: usize| {
+        format!(
+            "[[site]]\nnames = ['s{number}.test']\nlisten = ['{listen}']\ntls = false\n\
+             servers = ['{leaving}', '{staying}']\n"
+        )
+    };
+    user.serve(&(0..100).map(site).chain([user.site(staying)]).collect::<String>());
+    for (verb, drained) in [("drain", 100), ("ready", 0)] {
+        let set = user.cygnet(&format!("server {verb} {leaving} --wait"));
+        assert!(set.ok(), "{set:?}");
+        assert_eq!(user.cygnet("server list").out.matches(" drain ").count(), drained);
+        let commands = user.cygnet("events --kind command").out;
+        assert_eq!(commands.matches(&format!("cygnet server {verb}")).count(), 1, "{commands}");
+    }
+}

@@ -29,7 +29,8 @@ const PARSING: [&str; 9] = [
 /// The routes that go through all connections, sticky clients or bans.
 const LISTING: [&str; 5] = ["/v1/connections", "/v1/failures", "/v1/clients", "/v1/drain", "/v1/bans"];
 /// The routes that go through all servers. Readers get four at a time, with permits of their own, so that no listing delays the status.
-const SURVEYING: [&str; 5] = ["/v1/status", "/v1/servers", "/v1/stats", "/v1/load", "/metrics"];
+const SURVEYING: [&str; 6] =
+    ["/v1/status", "/v1/servers", "/v1/servers/batch", "/v1/stats", "/v1/load", "/metrics"];
 /// A listing that measures rates mostly waits, so several `cygnet top` can run at once.
 const LISTINGS_MAX: usize = 4;
 

@@ -4,12 +4,12 @@ mod forwarded;
 pub mod routes;
 mod watched;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::DataPath;
-use cygnet_traffic::plan::Admin;
+use cygnet_traffic::plan::{Admin, Plan, ServicePlan};
 use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection};
 
 use crate::base::api::types::{ApiError, ErrorCode, on_a_witness};
@@ -70,7 +70,13 @@ impl OpenConnections {
             // The connections, and the operator's setting if the server is still configured.
             let mut servers: BTreeMap<Upstream, (u64, Option<Admin>)> = BTreeMap::new();
             let (mut direct, mut behind, plan) = (BTreeSet::new(), BTreeSet::new(), traffic.workers.plan());
-            for service in &plan.services {
+            let proxied = traffic.registry.servers_in_use();
+            let connected: HashSet<&str> = (proxied.iter().map(|(service, ..)| &**service))
+                .chain(forwarded.keys().map(|(service, _)| service.as_str()))
+                .chain(old.iter().map(|(upstream, _)| upstream.service.as_str()))
+                .collect();
+            let services = services_to_count(&plan, &query, &connected);
+            for service in &services {
                 if service.settings.data_path() == DataPath::Kernel && forward.is_behind(&plan) {
                     behind.insert(&*service.name);
                 }
@@ -89,10 +95,9 @@ impl OpenConnections {
                     servers.insert(upstream, (kernel.unwrap_or(0), Some(server.admin)));
                 }
             }
-            let proxied =
-                traffic.registry.servers_in_use().into_iter().map(|(service, server, address, state)| {
-                    (Upstream::new(&service, &server, &address), u64::from(state.connections()))
-                });
+            let proxied = proxied.into_iter().map(|(service, server, address, state)| {
+                (Upstream::new(&service, &server, &address), u64::from(state.connections()))
+            });
             // The kernel knows no names of servers that were removed.
             let removed =
                 forwarded.into_iter().map(|((service, at), count)| (Upstream::new(&service, "", &at), count));
@@ -112,8 +117,9 @@ impl OpenConnections {
             if query != CountsQuery::default() {
                 let untracked = |service| format!("service {service} uses direct return, which tracks none");
                 silent.extend(direct.into_iter().map(untracked).map(unknown));
-                let is_counted = |upstream: Upstream| servers.iter().any(|count| count.upstream == upstream);
-                let draining = plan.services.iter().filter(|service| {
+                let counted: BTreeSet<&Upstream> = servers.iter().map(|count| &count.upstream).collect();
+                let is_counted = |upstream: Upstream| counted.contains(&upstream);
+                let draining = services.iter().filter(|service| {
                     let mut drained = service.servers.iter().filter(|server| server.admin == Admin::Drain);
                     drained
                         .any(|server| is_counted(Upstream::new(&service.name, &server.name, &server.address)))
@@ -224,6 +230,26 @@ impl ConnectionsApi for OpenConnections {
             self.peers.broadcast(only, PeerRequest::EndConnections(request.clone()), TIMEOUT, body).await;
         responses.into_iter().map(|response| response.map(|response| response.body)).collect()
     }
+}
+
+/// The services that can have a count for this query. `connected` are those with connections, also to former servers.
+fn services_to_count<'p>(
+    plan: &'p Plan,
+    query: &CountsQuery,
+    connected: &HashSet<&str>,
+) -> Vec<&'p ServicePlan> {
+    if let Some(name) = &query.service {
+        return plan.service(name).into_iter().map(|service| &**service).collect();
+    }
+    let lists_idle = *query != CountsQuery::default();
+    let has_selected = |service: &ServicePlan| {
+        service
+            .servers
+            .iter()
+            .any(|server| query.selects(&server.name, server.address.inet().map(|at| at.ip().to_canonical())))
+    };
+    let services = plan.services.iter().map(|service| &**service);
+    services.filter(|it| connected.contains(&*it.name) || (lists_idle && has_selected(it))).collect()
 }
 
 /// Whether the selection includes connections of this process, and of old ones.

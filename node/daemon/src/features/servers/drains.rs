@@ -7,6 +7,7 @@ use std::sync::Arc;
 use cygnet_base::events::{Fault, Severity};
 use cygnet_ha::consensus::ProposeError;
 use cygnet_ha::state::SetDrain;
+use futures_util::future::try_join_all;
 use tokio::sync::Mutex;
 use tokio::task::block_in_place;
 
@@ -21,6 +22,9 @@ use crate::types::servers::DrainSetting;
 
 /// The file with the pending settings, in the state directory.
 pub(crate) const FILE: &str = "pending-drains";
+
+/// How many settings are proposed at once. The log takes only some dozen changes at a time, of all kinds.
+const PROPOSALS_MAX: usize = 16;
 
 const REFUSED: Fault = Fault::warning(
     "node",
@@ -41,17 +45,19 @@ impl Drains {
         Self { node, peers, overlay: Mutex::new(overlay) }
     }
 
-    /// Stamps the setting, and waits until this node runs with it.
-    pub(super) async fn set(&self, setting: DrainSetting) -> ApiResult<()> {
+    /// Stamps the settings, and waits until this node runs with them.
+    pub(super) async fn set(&self, settings: Vec<DrainSetting>) -> ApiResult<()> {
         let overlay = self.overlay.lock().await;
-        let setting = self.stamped(setting);
-        if deferred::try_commit(&self.node, self.commit(&overlay, &setting)).await? {
+        let settings: Vec<_> = settings.into_iter().map(|setting| self.stamped(setting)).collect();
+        if deferred::try_commit(&self.node, self.commit(&overlay, &settings)).await? {
             return Ok(());
         }
-        self.defer(&overlay, &setting).await?;
+        self.defer(&overlay, &settings).await?;
         drop(overlay);
-        // `--wait` and the counts show a node that has not applied it.
-        self.peers.broadcast(None, PeerRequest::PendingDrain(setting), APPLY_TIMEOUT, |_| Some(())).await;
+        for setting in settings {
+            // `--wait` and the counts show a node that has not applied it.
+            self.peers.broadcast(None, PeerRequest::PendingDrain(setting), APPLY_TIMEOUT, |_| Some(())).await;
+        }
         Ok(())
     }
 
@@ -62,7 +68,7 @@ impl Drains {
         if self.node.replicated.borrow().last_stamp(&setting) > setting.stamp() {
             return Ok(());
         }
-        self.defer(&overlay, &setting).await
+        self.defer(&overlay, &[setting]).await
     }
 
     /// Runs until it is dropped.
@@ -98,22 +104,26 @@ impl Drains {
         let overlay = self.overlay.lock().await;
         let pending = self.node.replicated.borrow().pending.clone();
         let mut refusal = None;
+        let mut committed = Vec::new();
         for setting in pending {
-            match self.commit(&overlay, &setting).await {
-                Ok(()) if self.node.replicated.borrow().overrides(&setting) => {
-                    let what = format!("the setting that {setting} is dropped");
-                    let why = "it was made without a quorum, and the cluster has a newer one";
-                    self.node.events.record(Severity::Info, "cluster", what, why);
-                }
-                Ok(()) => {
-                    let what = format!("all nodes know now that {setting}");
-                    self.node.events.record(Severity::Info, "cluster", what, "it was set without a quorum");
-                }
+            match self.propose(&setting).await {
+                Ok(()) => committed.push(setting),
                 Err(ApiError { code: ErrorCode::Refused | ErrorCode::Invalid, error, .. }) => {
                     refusal.get_or_insert_with(|| format!("{setting}: {error}"));
                 }
                 // The status already shows why the log commits nothing.
                 Err(_) => break,
+            }
+        }
+        self.apply(&overlay, &committed, false).await;
+        for setting in committed {
+            if self.node.replicated.borrow().overrides(&setting) {
+                let what = format!("the setting that {setting} is dropped");
+                let why = "it was made without a quorum, and the cluster has a newer one";
+                self.node.events.record(Severity::Info, "cluster", what, why);
+            } else {
+                let what = format!("all nodes know now that {setting}");
+                self.node.events.record(Severity::Info, "cluster", what, "it was set without a quorum");
             }
         }
         refusal
@@ -125,27 +135,41 @@ impl Drains {
         setting.with_stamp(deferred::next_stamp(last))
     }
 
-    async fn commit(&self, overlay: &Overlay, setting: &DrainSetting) -> ApiResult<()> {
+    /// Waits for a plan only after the last setting, because a plan of a large configuration takes long.
+    async fn commit(&self, overlay: &Overlay, settings: &[DrainSetting]) -> ApiResult<()> {
+        for some in settings.chunks(PROPOSALS_MAX) {
+            let proposals: Vec<_> = some.iter().map(|setting| self.propose(setting)).collect();
+            try_join_all(proposals).await?;
+        }
+        self.apply(overlay, settings, false).await;
+        Ok(())
+    }
+
+    async fn propose(&self, setting: &DrainSetting) -> ApiResult<()> {
         let is_deferred = self.node.replicated.borrow().pending.contains(setting);
         self.node
             .log
             .set_drain(SetDrain { change: Some(setting.change()), stamp: setting.stamp(), is_deferred })
             .await?;
-        self.apply(overlay, setting, false).await;
         Ok(())
     }
 
-    async fn defer(&self, overlay: &Overlay, setting: &DrainSetting) -> ApiResult<()> {
-        setting.change().check().map_err(ProposeError::from)?;
-        self.apply(overlay, setting, true).await;
+    async fn defer(&self, overlay: &Overlay, settings: &[DrainSetting]) -> ApiResult<()> {
+        for setting in settings {
+            setting.change().check().map_err(ProposeError::from)?;
+        }
+        self.apply(overlay, settings, true).await;
         Ok(())
     }
 
     /// Updates the pending settings, and waits for the plan.
-    async fn apply(&self, overlay: &Overlay, setting: &DrainSetting, is_pending: bool) {
+    async fn apply(&self, overlay: &Overlay, settings: &[DrainSetting], are_pending: bool) {
         let before = self.node.replicated.borrow().pending.clone();
-        let others = before.iter().filter(|known| !setting.replaces(known));
-        let pending: Vec<_> = others.chain(is_pending.then_some(setting)).cloned().collect();
+        let mut pending = before.clone();
+        pending.retain(|known| !settings.iter().any(|setting| setting.replaces(known)));
+        if are_pending {
+            pending.extend_from_slice(settings);
+        }
         if pending != before {
             deferred::store(&self.node, FILE, "drains", &pending);
             overlay.set(pending.clone());
@@ -153,7 +177,8 @@ impl Drains {
         self.node
             .wait_until(|running| {
                 let state = &running.made_from;
-                (state.has(setting) || state.overrides(setting)) && state.pending == pending
+                let is_settled = |setting| state.has(setting) || state.overrides(setting);
+                state.pending == pending && settings.iter().all(is_settled)
             })
             .await;
     }

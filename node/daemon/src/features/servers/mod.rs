@@ -18,6 +18,7 @@ use cygnet_base::events::Severity;
 use cygnet_base::time::milliseconds;
 use cygnet_config::all_servers;
 use cygnet_config::model::Server;
+use cygnet_ha::state::servers::DRAINED_MAX;
 use cygnet_ha::state::{self, DrainedMachine};
 use cygnet_ha::vip::ranking::fitness::Check;
 use cygnet_traffic::health::{Cause, Decision};
@@ -29,7 +30,7 @@ use fitness::resources::Shortages;
 use routes::ServersApi;
 
 use crate::base::api::ApiResult;
-use crate::base::api::types::{Admin, on_a_witness};
+use crate::base::api::types::{Admin, ApiError, ErrorCode, on_a_witness};
 use crate::features::agents::Agents;
 use crate::features::certificates::expiry::ExpiryMonitor;
 use crate::features::dsr::DsrState;
@@ -49,7 +50,7 @@ use crate::shared::running::Running;
 use crate::shared::tasks::Tasks;
 use crate::types::machines::{MachineFacts, SetMachine};
 use crate::types::obstacle::Obstacle;
-use crate::types::servers::{DrainSetting, ServerView, SetServer};
+use crate::types::servers::{DrainSetting, ServerName, ServerView};
 
 /// The sources of information about servers.
 pub(crate) struct Servers {
@@ -83,7 +84,11 @@ impl Servers {
 
     /// The servers of all services, in the order of the configuration; `None` on a witness.
     pub(crate) fn list(&self) -> Option<Vec<ServerView>> {
-        let stats = self.stats()?;
+        self.list_of(|_| true)
+    }
+
+    fn list_of(&self, is_wanted: impl Fn(&str) -> bool) -> Option<Vec<ServerView>> {
+        let stats = self.stats_of(|service| is_wanted(&service.name))?;
         let peers = if self.health.is_busy() { self.node.peer_reports() } else { Vec::new() };
         let running = Arc::clone(&self.node.running.borrow());
         let drained = drained_machines::drained_servers(&running.cluster, &running.made_from.machines);
@@ -220,8 +225,8 @@ impl Servers {
 }
 
 impl ServersApi for Servers {
-    fn servers(&self) -> ApiResult<Vec<ServerView>> {
-        self.list().ok_or_else(on_a_witness)
+    fn servers_of(&self, is_wanted: impl Fn(&str) -> bool) -> ApiResult<Vec<ServerView>> {
+        self.list_of(is_wanted).ok_or_else(on_a_witness)
     }
 
     fn drained_machines(&self) -> Vec<MachineFacts> {
@@ -255,15 +260,23 @@ impl ServersApi for Servers {
         deferred::may_lack_writes(&self.node)
     }
 
-    async fn set_server(&self, change: SetServer) -> ApiResult<()> {
-        let admin = match change.admin {
+    async fn set_servers(&self, servers: Vec<ServerName>, admin: Admin) -> ApiResult<()> {
+        let admin = match admin {
             Admin::Ready => state::Admin::Ready,
-            Admin::Drain => state::Admin::Drain,
+            Admin::Drain => {
+                check_room(&self.node.replicated.borrow().servers, &servers)?;
+                state::Admin::Drain
+            }
         };
         let setting =
-            DrainSetting::Server { service: change.service, server: change.server, admin, stamp: 0 };
-        if self.may_lack_settings() || !self.node.running.borrow().made_from.has(&setting) {
-            self.drains.set(setting).await?;
+            |ServerName { service, server }| DrainSetting::Server { service, server, admin, stamp: 0 };
+        let mut settings: Vec<_> = servers.into_iter().map(setting).collect();
+        if !self.may_lack_settings() {
+            let state = Arc::clone(&self.node.running.borrow().made_from);
+            settings.retain(|setting| !state.has(setting));
+        }
+        if !settings.is_empty() {
+            self.drains.set(settings).await?;
         }
         self.forward.wait_for_rules(&self.node).await;
         Ok(())
@@ -278,13 +291,41 @@ impl ServersApi for Servers {
             unix_ms: unix_ms(),
             moves,
         });
-        self.drains.set(DrainSetting::Machine { address, drain, stamp: 0 }).await?;
+        self.drains.set(vec![DrainSetting::Machine { address, drain, stamp: 0 }]).await?;
         self.forward.wait_for_rules(&self.node).await;
         Ok(())
     }
 }
 
+/// Refuses drains of which the log would take only a part.
+fn check_room(drained: &state::Servers, servers: &[ServerName]) -> ApiResult<()> {
+    let is_new = |it: &&ServerName| drained.get(&it.service, &it.server) == state::Admin::Ready;
+    let new = servers.iter().filter(is_new).count();
+    let total = drained.iter().count() + new;
+    if new == 0 || total <= DRAINED_MAX {
+        return Ok(());
+    }
+    let error = format!("{total} single servers would be drained, and {DRAINED_MAX} is the limit");
+    let remedy = "drain the whole machine instead, by its address without a port";
+    Err(ApiError::new(ErrorCode::Refused, error, remedy))
+}
+
 pub(crate) fn start_tasks(tasks: &mut Tasks, servers: &Arc<Servers>, peers: Arc<Peers>) {
     tasks.spawn(fitness::report(servers.clone(), peers));
     tasks.spawn_in_charge(servers.drains.clone().commit_pending());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn drains_beyond_the_limit_are_refused_as_a_whole() {
+        let name = |number: usize| ServerName { service: format!("s{number}"), server: "web1".into() };
+        let names: Vec<_> = (0..=DRAINED_MAX).map(name).collect();
+        let mut drained = state::Servers::default();
+        drained.set("s0", "web1", state::Admin::Drain);
+        assert_eq!(check_room(&drained, &names[..DRAINED_MAX]), Ok(()));
+        assert_eq!(check_room(&drained, &names[1..]).unwrap_err().code, ErrorCode::Refused);
+    }
 }

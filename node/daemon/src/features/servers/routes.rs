@@ -1,25 +1,31 @@
 //! The routes that list, drain and restore servers.
 
+use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
-use axum::routing::get;
-use cygnet_base::names::listed;
+use axum::routing::{get, post};
+use cygnet_base::names::{FirstNames, listed};
 use cygnet_config::shortened;
 use serde::Deserialize;
 
 use crate::base::api::types::{Admin, ApiError, ErrorCode};
 use crate::base::api::{ApiResult, AuditEntry, Body, Command, Params, command, params, respond};
 use crate::types::machines::{MachineFacts, SetMachine};
-use crate::types::servers::{ServerList, ServerView, SetServer};
+use crate::types::servers::{ServerList, ServerName, ServerView, SetServer, SetServers};
 
 /// The operations behind the routes for servers. The tests of the commands use a fake.
 pub trait ServersApi: Send + Sync + 'static {
     /// The servers of all services, in the order of the configuration.
-    fn servers(&self) -> ApiResult<Vec<ServerView>>;
+    fn servers(&self) -> ApiResult<Vec<ServerView>> {
+        self.servers_of(|_| true)
+    }
+
+    /// The same for the services whose names are wanted.
+    fn servers_of(&self, is_wanted: impl Fn(&str) -> bool) -> ApiResult<Vec<ServerView>>;
 
     /// The machines that are drained in all services.
     fn drained_machines(&self) -> Vec<MachineFacts>;
@@ -36,8 +42,12 @@ pub trait ServersApi: Send + Sync + 'static {
     /// Whether another node may have a setting that waits for a quorum, and that this one does not know.
     fn may_lack_settings(&self) -> bool;
 
-    /// Commits the operator's setting for a server, unless it has that one. The router has checked that the server exists.
-    fn set_server(&self, change: SetServer) -> impl Future<Output = ApiResult<()>> + Send;
+    /// Commits the operator's setting for the servers that lack it. The router has checked that they exist.
+    fn set_servers(
+        &self,
+        servers: Vec<ServerName>,
+        admin: Admin,
+    ) -> impl Future<Output = ApiResult<()>> + Send;
 
     /// Commits the operator's setting for the machine with this address. The router has checked that there is one.
     fn set_machine(&self, address: IpAddr, request: SetMachine)
@@ -45,7 +55,10 @@ pub trait ServersApi: Send + Sync + 'static {
 }
 
 pub fn routes<A: ServersApi>(api: Arc<A>) -> Router {
-    Router::new().route("/v1/servers", get(servers::<A>).post(set_server::<A>)).with_state(api)
+    Router::new()
+        .route("/v1/servers", get(servers::<A>).post(set_server::<A>))
+        .route("/v1/servers/batch", post(set_servers::<A>))
+        .with_state(api)
 }
 
 #[derive(Deserialize)]
@@ -56,11 +69,10 @@ struct ServiceFilter {
 
 async fn servers<A: ServersApi>(State(api): State<Arc<A>>, which: Params<ServiceFilter>) -> Response {
     respond(async {
-        let which = params(which)?.service;
-        let mut servers = api.servers()?;
-        if let Some(service) = which {
-            check_service(&servers, &service)?;
-            servers.retain(|server| server.service == service);
+        let Some(service) = params(which)?.service else { return Ok(ServerList { servers: api.servers()? }) };
+        let servers = api.servers_of(|name| name == service)?;
+        if servers.is_empty() {
+            check_service(&api.servers()?, &service)?;
         }
         Ok(ServerList { servers })
     })
@@ -69,29 +81,61 @@ async fn servers<A: ServersApi>(State(api): State<Arc<A>>, which: Params<Service
 
 async fn set_server<A: ServersApi>(State(api): State<Arc<A>>, request: Body<SetServer>) -> Response {
     command(request, async |change: SetServer| {
-        // This needs no quorum, like the choice of the primary itself.
-        if change.admin == Admin::Ready && api.reinstate(&change.service, &change.server) {
-            return Ok(change);
+        let mut set = set_all(api.as_ref(), vec![change.name()], change.admin).await?;
+        Ok(SetServer { server: set.pop().map_or(change.server, |it| it.server), ..change })
+    })
+    .await
+}
+
+async fn set_servers<A: ServersApi>(State(api): State<Arc<A>>, request: Body<SetServers>) -> Response {
+    command(request, async |change: SetServers| {
+        let servers = set_all(api.as_ref(), change.servers, change.admin).await?;
+        Ok(SetServers { servers, ..change })
+    })
+    .await
+}
+
+/// Checks all servers before it commits the first setting. Returns them by their own names.
+async fn set_all<A: ServersApi>(api: &A, named: Vec<ServerName>, admin: Admin) -> ApiResult<Vec<ServerName>> {
+    // This needs no quorum, like the choice of the primary itself.
+    let (mut done, named): (Vec<_>, Vec<_>) =
+        named.into_iter().partition(|it| admin == Admin::Ready && api.reinstate(&it.service, &it.server));
+    if named.is_empty() {
+        return Ok(done);
+    }
+    api.refresh().await?;
+    let servers = look_up(api, &named, admin)?;
+    api.set_servers(servers.clone(), admin).await?;
+    done.extend(servers);
+    Ok(done)
+}
+
+/// The own names of servers, if each may get this setting.
+fn look_up<A: ServersApi>(api: &A, named: &[ServerName], admin: Admin) -> ApiResult<Vec<ServerName>> {
+    let services: HashSet<&str> = named.iter().map(|it| it.service.as_str()).collect();
+    let servers = api.servers_of(|service| services.contains(service))?;
+    let mut by_service: HashMap<&str, Vec<ServerView>> = HashMap::new();
+    for server in servers {
+        if let Some(service) = services.get(server.service.as_str()) {
+            by_service.entry(service).or_default().push(server);
         }
-        api.refresh().await?;
-        let servers = api.servers()?;
-        let server = match known_server(&servers, &change.service, &change.server) {
+    }
+    let own_name = |name @ ServerName { service, server }: &ServerName| {
+        let of_service = by_service.get(service.as_str()).map_or(&[][..], Vec::as_slice);
+        let known = match known_server(of_service, service, server) {
+            Ok(known) => known,
             // The drain of a machine that has left DNS can be lifted.
-            Err(_) if change.admin == Admin::Ready && api.is_drained(&change.service, &change.server) => {
-                return api.set_server(change.clone()).await.map(|()| change);
-            }
-            known => known?,
+            Err(_) if admin == Admin::Ready && api.is_drained(service, server) => return Ok(name.clone()),
+            Err(unknown) => return check_service(&api.servers()?, service).and(Err(unknown)),
         };
-        let change = SetServer { server: server.name.clone(), ..change };
-        if let (Admin::Ready, Some(drain)) = (change.admin, &server.machine) {
+        if let (Admin::Ready, Some(drain)) = (admin, &known.machine) {
             let error = format!("its whole machine is {}", drain.describe());
             let remedy = format!("cygnet server ready {}", drain.machine);
             return Err(ApiError::new(ErrorCode::Refused, error, remedy));
         }
-        api.set_server(change.clone()).await?;
-        Ok(change)
-    })
-    .await
+        Ok(ServerName { service: service.clone(), server: known.name.clone() })
+    };
+    named.iter().map(own_name).collect()
 }
 
 /// Returns an error that lists the known services if `service` is not one of them.
@@ -125,6 +169,18 @@ impl Command for SetServer {
         let (verb, service, server) = (self.admin.word(), shortened(&self.service), shortened(&self.server));
         AuditEntry {
             command_line: Some(format!("server {verb} {service} {server}")),
+            author: &self.author,
+            comment: "",
+        }
+    }
+}
+
+impl Command for SetServers {
+    fn audit(&self) -> AuditEntry<'_> {
+        let describe = |it: &ServerName| format!("{} {}", shortened(&it.service), shortened(&it.server));
+        let servers: Vec<String> = self.servers.iter().map(describe).collect();
+        AuditEntry {
+            command_line: Some(format!("server {} {}", self.admin.word(), FirstNames(&servers))),
             author: &self.author,
             comment: "",
         }

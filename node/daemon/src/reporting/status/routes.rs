@@ -6,12 +6,15 @@ use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Extension, Router};
+use serde::Deserialize;
 
 use super::collect::StatusCollector;
 use super::{Status, Vips};
-use crate::base::api::respond;
+use crate::base::api::handler::error_response;
 use crate::base::api::types::on_a_witness;
+use crate::base::api::{Params, params, respond};
 use crate::reporting::page::Public;
+use crate::types::facts::FactSource as _;
 use crate::types::findings::{Reason, note};
 
 /// Further notes are summed up: many sites may share one file.
@@ -21,17 +24,35 @@ pub(crate) fn routes(status: Arc<StatusCollector>) -> Router {
     Router::new().route("/v1/status", get(show)).route("/v1/vips", get(vips)).with_state(status)
 }
 
-async fn show(State(collector): State<Arc<StatusCollector>>, public: Option<Extension<Public>>) -> Response {
+#[derive(Deserialize)]
+struct StatusQuery {
+    /// With `false`, the response has only the facts about the nodes, and so no verdict.
+    services: Option<bool>,
+}
+
+async fn show(
+    State(collector): State<Arc<StatusCollector>>,
+    public: Option<Extension<Public>>,
+    query: Params<StatusQuery>,
+) -> Response {
+    match params(query) {
+        Ok(StatusQuery { services: Some(false) }) => respond(async { Ok(collector.node_facts()) }).await,
+        Ok(_) => whole(&collector, public).await,
+        Err(error) => error_response(error),
+    }
+}
+
+async fn whole(collector: &StatusCollector, public: Option<Extension<Public>>) -> Response {
     collector.cluster_file.refresh().await;
     respond(async {
         // This precedes the facts, so that a review that ends between the two has its flaws among them.
         let verified = collector.expiry.flaws.version();
         let mut status = Status::of(collector.facts_with_counts().await);
         if verified != Some(status.facts.config.running) {
-            status.reasons.extend(unverified_note(&collector, status.facts.config.running));
+            status.reasons.extend(unverified_note(collector, status.facts.config.running));
         }
         if public.is_none() {
-            status.reasons.extend(private_notes(&collector));
+            status.reasons.extend(private_notes(collector));
         } else {
             status.facts.hide_directories();
         }
