@@ -57,6 +57,10 @@ def has_odd_path(difference: Difference) -> object:
     return re.search(r"//|/\.\./|%[2-7][1-9A-F]|%0A", difference.request.path)
 
 
+def has_needless_escape(difference: Difference) -> object:
+    return re.search(r"%[2-7][1-9A-F]", difference.request.path)
+
+
 def continues_a_segment(difference: Difference) -> object:
     return re.search(r"[^/]x$", difference.request.path)
 
@@ -205,6 +209,7 @@ ANNOUNCEMENTS = [
     Announcement(r"removed from the requests of other peers", "request header x-real-ip", is_missing),
     # HAProxy.
     Announcement(r"^different .*digits of an encoded", ".*", lambda it: "%20" in it.request.path),
+    Announcement(r"another rule after decoding", ".*", has_needless_escape),
     Announcement(r"no empty header", HEADERS, lambda it: it.old.get(it.aspect) == ""),
     Announcement(r"host also matches", ".*", has_odd_host),
     Announcement(r"slash is appended", LOCATION, lambda it: re.search(r"/$|\?", it.request.target)),

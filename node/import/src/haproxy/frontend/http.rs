@@ -281,7 +281,7 @@ pub(super) fn fill<'a>(
     }
     let mut tests = cases(entry).flat_map(|case| case.required.iter().chain(&case.excluded));
     if tests.any(|test| test.field.has_path()) || rules.iter().any(|rule| rule.effects.rewrite.is_some()) {
-        let how = "only unusual paths are affected: one such as `/a/../b` gets status 400, and so does one that would select another rule after decoding or without its `;` parameters; repeated slashes may be merged; rules see an encoded space or non-ASCII character as one character";
+        let how = "only unusual paths are affected: one such as `/a/../b` gets status 400; one that would select another rule after decoding or without its `;` parameters gets either rule, or status 400; repeated slashes may be merged; rules see an encoded space or non-ASCII character as one character";
         cx.notes.different(frontend.head.id, how);
     }
     added
