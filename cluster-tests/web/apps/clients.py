@@ -5,7 +5,7 @@ import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
-from urllib.parse import urljoin
+from urllib.parse import unquote, urljoin
 
 from ..curl import Response, curl
 from ..machine import HOSTS, WWW, Machine
@@ -45,7 +45,9 @@ class Client:
         response = self.expect(step, status, url, *options, text=text)
         self.record |= {f"{step}: {name}": response.header(name) for name in HEADERS}
         if location := response.header("location"):
-            self.record[f"{step}: location"] = urljoin(url, location)
+            # Cygnet percent-encodes the variables in a query, and nginx does not.
+            path, mark, query = urljoin(url, location).partition("?")
+            self.record[f"{step}: location"] = path + mark + unquote(query)
         if status < 300:
             self.record |= {f"{step}: {name}": response.header(name) for name in CONTENT_HEADERS}
             self.record[f"{step}: media type"] = response.header("content-type").partition(";")[0]

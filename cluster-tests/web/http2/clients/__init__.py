@@ -24,6 +24,8 @@ user_pref("datareporting.policy.dataSubmissionEnabled", false);
 def chromium(_: Machine) -> list[str]:
     # Without a debugging port, a headless Chromium may exit once the page has loaded.
     options = "--headless --remote-debugging-port=0 --no-sandbox --disable-gpu --disable-background-networking"
+    # A script learns only "Failed to fetch". The cause is in this log.
+    options += f" --log-net-log={WWW}/chromium.net.json"
     return ["chromium", *options.split(), "--ignore-certificate-errors", URL]
 
 
