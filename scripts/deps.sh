@@ -13,7 +13,7 @@
 #   bench, fast-tls, page, apps, http2, http3, cloud, examples, spread, firewalls, kernels, dashboard, man, deb, rpm, image    for the make targets of these names
 #   debian, ansible, qemu, vagrant    for the checks of packages, of the role, of arm64 and of vagrant/
 #   peers                             for cluster-tests/bench/peers.sh, which unpacks the peers of another Debian
-#   site                              the server and the CA of grow-check and compose-check
+#   site                              the server and the CA of package-check and image-check
 #   server, client                    for the machines of vagrant/
 #
 # It starts no service: haproxy, databases and others come as Debian packages which would start a daemon (and start it

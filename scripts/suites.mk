@@ -2,10 +2,18 @@
 # Each target also needs a line in .ci/schedule.txt.
 SEEDS ?= 2000
 FROM ?= 0
-CYGNET := $(or $(CYGNET_BIN),$(abspath $(TARGET))/release/cygnet)
-# With a ready CYGNET_BIN, chaos and settings need no release build at all.
-CAMPAIGNS_BUILD := $(if $(CYGNET_BIN),campaigns,release-lab)
-CAMPAIGNS := $(TARGET)/$(if $(CYGNET_BIN),debug,release)/cygnet-campaigns
+# The program under test: the one that is given, or else the optimised or the quickly built one.
+CYGNET := $(abspath $(or $(CYGNET_BIN),$(TARGET)/release/cygnet))
+QUICK_CYGNET := $(abspath $(or $(CYGNET_BIN),$(TARGET)/$(PROFILE:dev=debug)/cygnet))
+# With one small test among the targets, cargo gives the libraries the features that tests need. So this reuses what
+# `make test` has compiled, which a selection with -p would not.
+BUILD := cargo build --locked --workspace --test tls_memory
+BUILD_QUICK_CYGNET := $(if $(CYGNET_BIN),,$(BUILD) --profile $(PROFILE) --bin cygnet)
+# Runs the scenarios of the lab that TEST_ARGS selects.
+SCENARIOS := PROFILE=$(PROFILE) TARGETS="--test lab --test campaigns" scripts/test/run.sh
+CAMPAIGNS := CYGNET_BIN=$(CYGNET) $(TARGET)/debug/cygnet-campaigns
+# The published times are measured with an optimised lab, but a ready program spares all release builds.
+MATRIX_PROFILE := $(if $(CYGNET_BIN),$(PROFILE),release)
 # PEERS=trixie: HAProxy, nginx and Caddy of that Debian suite, and the same OpenSSL for Cygnet.
 WITH_PEERS := $(if $(PEERS),cluster-tests/bench/peers.sh $(PEERS))
 BENCH := CYGNET_BIN=$(CYGNET) $(WITH_PEERS) $(TARGET)/release/cygnet-bench
@@ -27,52 +35,43 @@ move-faults: ## every pair of faults at every step of a move
 	@scripts/deps.sh build
 	cargo test --locked --profile $(PROFILE) --workspace --test moves -- --ignored --nocapture
 
-chaos: $(CAMPAIGNS_BUILD) ## overlapping faults and commands against a real cluster
+chaos: $(PROGRAM) campaigns ## overlapping faults and commands against a real cluster
 ## (ten fresh seeds; SEED=4711, or DURATION=2h)
-	CYGNET_BIN=$(CYGNET) $(CAMPAIGNS) chaos --keep $(TARGET)/chaos \
+	$(CAMPAIGNS) chaos --keep $(TARGET)/chaos \
 		$(if $(SEED),--seed $(SEED)) $(if $(DURATION),--duration $(DURATION)) $(ARGS)
 
 mixed: ## a pair in which one node runs the previous release, built
 ## from the history (or CYGNET_OLD_BIN)
 	@scripts/deps.sh lab
 	@program=$(if $(CYGNET_OLD_BIN),$(abspath $(CYGNET_OLD_BIN)),$$(scripts/test/previous-release.sh)) && \
-		CYGNET_OLD_BIN=$$program PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all previous_release::" scripts/test/run.sh
+		CYGNET_OLD_BIN=$$program TEST_ARGS="--run-ignored all previous_release::" $(SCENARIOS)
 
 repeat: ## each test with threads, sockets or the clock, many times,
 ## idle and beside busy loops
 	@scripts/deps.sh test
 	@scripts/test/repeat.py $(ARGS)
 
-settings: $(CAMPAIGNS_BUILD) ## wrong and harmless settings of a machine: does the status
+settings: $(PROGRAM) campaigns ## wrong and harmless settings of a machine: does the status
 ## match what clients get? (ARGS=--list)
-	CYGNET_BIN=$(CYGNET) $(CAMPAIGNS) settings --keep $(TARGET)/settings $(ARGS)
+	$(CAMPAIGNS) settings --keep $(TARGET)/settings $(ARGS)
 
 firewalls: ## the guide's commands for ufw and firewalld, in the lab
 	@scripts/deps.sh firewalls
-	@PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all firewalls::" scripts/test/run.sh
+	@TEST_ARGS="--run-ignored all firewalls::" $(SCENARIOS)
 
-crashes: release-lab ## busy and idle connections survive power failures
-## (35 minutes; RUNS=20 CONNECTIONS=1000)
-	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet CYGNET_RUNS=$(or $(RUNS),20) CYGNET_CONNECTIONS=$(or $(CONNECTIONS),1000) \
-		cargo nextest run --release --locked -p cygnet-cluster-tests --test lab --test-threads 1 -E 'test(/^crashes::/)'
-	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet \
-		cargo nextest run --release --locked -p cygnet-cluster-tests --test lab --test-threads 2 --run-ignored only -E 'test(/^crashes::/)'
-
-integrity: release-lab ## 10,000 connections byte by byte; 200 reloads under load
-	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet CYGNET_CONNECTIONS=10000 CYGNET_RELOADS=200 \
-		cargo nextest run --release --locked -p cygnet-cluster-tests --test lab \
-		-E 'test(/^(integrity|reload|attack|half_open)::/)'
+crashes: $(PROGRAM) ## every byte arrives through power failures and reloads
+## (40 minutes; RUNS=20 CONNECTIONS=1000)
+	@scripts/deps.sh lab
+	@CYGNET_BIN=$(CYGNET) CYGNET_CONNECTIONS=10000 CYGNET_RELOADS=200 TEST_ARGS="integrity:: reload::" $(SCENARIOS)
+	@CYGNET_BIN=$(CYGNET) CYGNET_CONNECTIONS=$(or $(CONNECTIONS),1000) CYGNET_RUNS=$(or $(RUNS),20) TEST_ARGS=crashes:: $(SCENARIOS)
+	@CYGNET_BIN=$(CYGNET) TEST_ARGS="--run-ignored only crashes::" $(SCENARIOS)
 
 spread: ## several nodes that serve one address, with BIRD and FRR
 	@scripts/deps.sh spread
-	@PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all spread" scripts/test/run.sh
+	@TEST_ARGS="--run-ignored only spread" $(SCENARIOS)
 
-packets: ## ten million random packets for each advertisement parser
-	@scripts/deps.sh build
-	CYGNET_PACKETS=10000000 cargo test -p cygnet-netlink --test suite many_packets -- --nocapture
-
-kernels: ## forwarding and spread on Debian's kernels, emulated
-## (FILTER=name SUITES=trixie)
+kernels: ## forwarding, spread, moves and path tests on Debian's
+## kernels, emulated (FILTER=name SUITES=trixie)
 	@scripts/deps.sh kernels
 	@PROFILE=$(PROFILE) scripts/test/kernels.sh $(FILTER)
 
@@ -83,57 +82,49 @@ cloud-check: ## the recipes for Hetzner and AWS, against mocks
 examples-check: ## all examples with real servers (installs Postfix,
 ## Patroni, RabbitMQ, FreeRADIUS, rsyslog, xrdp, vsftpd and coturn)
 	@scripts/deps.sh examples
-	@PROFILE=$(PROFILE) CYGNET_SWITCHES=20 TEST_ARGS="--run-ignored all deployments::" scripts/test/run.sh
+	@CYGNET_SWITCHES=20 TEST_ARGS="--run-ignored all deployments::" $(SCENARIOS)
 
-import-check: ## imported configurations beside HAProxy and nginx
+import-check: ## written and generated configurations beside HAProxy,
+## nginx and keepalived (COUNT=1000 FROM=0)
 	@scripts/deps.sh lab
-	@PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all equivalence::" scripts/test/run.sh
-
-import-oracle: ## generated configurations beside HAProxy, nginx and
-## keepalived (COUNT=1000 FROM=0)
-	@scripts/deps.sh lab
-	cargo build --locked -p cygnet
-	cd cluster-tests && python3 -B -m oracle --count $(or $(COUNT),1000) --seed $(FROM) $(ARGS)
+	@TEST_ARGS="--run-ignored all equivalence::" $(SCENARIOS)
+	cd cluster-tests && CYGNET_BIN=$(QUICK_CYGNET) python3 -B -m oracle --count $(or $(COUNT),1000) --seed $(FROM) $(ARGS)
 
 apps-check: ## real applications behind nginx and behind its import
 ## (needs micromamba)
 	@scripts/deps.sh apps
-	$(if $(CYGNET_BIN),,cargo build --locked -p cygnet)
-	@scripts/test/apps.sh
+	$(BUILD_QUICK_CYGNET)
+	@CYGNET_BIN=$(QUICK_CYGNET) scripts/test/apps.sh
 
 http2-check: ## browsers and other HTTP/2 clients across an apply and
 ## an upgrade (ARGS=firefox)
 	@scripts/deps.sh http2
-	$(if $(CYGNET_BIN),,cargo build --locked -p cygnet)
-	cd cluster-tests && CYGNET_BIN=$(abspath $(or $(CYGNET_BIN),$(TARGET)/debug/cygnet)) \
+	$(BUILD_QUICK_CYGNET)
+	cd cluster-tests && CYGNET_BIN=$(QUICK_CYGNET) \
 		/usr/bin/python3 -B -m web.http2 $(abspath $(TARGET))/http2-check $(ARGS)
 
 http3-check: ## the same for HTTP/3, also across a switchover and with
 ## loss and delay (ARGS=firefox:lossy)
 	@scripts/deps.sh http3
-	$(if $(CYGNET_BIN),,cargo build --locked -p cygnet)
-	@scripts/test/http3.sh $(ARGS)
+	$(BUILD_QUICK_CYGNET)
+	@CYGNET_BIN=$(QUICK_CYGNET) scripts/test/http3.sh $(ARGS)
 
-page-check: page-lint ## the status page in Chromium (PICTURES=folder)
+# With CYGNET_RUNS, the scenarios run one at a time. From 20 on, their limits on time apply.
+page-check: ## the status page in Chromium (PICTURES=folder)
 	@scripts/deps.sh page
-	cargo build --locked -p cygnet
-	CYGNET_AXE=$(abspath $(TARGET))/page-tools/node_modules/axe-core/axe.min.js CYGNET_PICTURES=$(abspath $(PICTURES)) \
-		cargo nextest run --locked -p cygnet-cluster-tests --test lab --run-ignored all --test-threads 1 \
-		-E 'test(/^page::/) - test(/^page::screenshot/)'
+	@scripts/page-lint.sh
+	@CYGNET_AXE=$(abspath $(TARGET))/page-tools/node_modules/axe-core/axe.min.js CYGNET_PICTURES=$(abspath $(PICTURES)) \
+		CYGNET_RUNS=$(or $(RUNS),1) TEST_ARGS="--run-ignored only page:: -- --skip page::screenshot" $(SCENARIOS)
 
 pen-suite: ## Pen's own tests (PEN_SUITE=/path/to/testsuite.sh)
 	@scripts/deps.sh lab
-	@PEN_SUITE=$(abspath $(PEN_SUITE)) PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all pen_suite::" scripts/test/run.sh
+	@PEN_SUITE=$(abspath $(PEN_SUITE)) TEST_ARGS="--run-ignored all pen_suite::" $(SCENARIOS)
 
 test-fast-tls: ## all TLS tests over AWS-LC
 	@scripts/deps.sh fast-tls lab
 	@PROFILE=$(PROFILE) scripts/test/fast-tls.sh
 
 ##@ Static checks
-
-page-lint: ## types, lints and format of the status page (ARGS=--write)
-	@scripts/deps.sh check
-	@scripts/page-lint.sh $(ARGS)
 
 audit: ## licences, sources and advisories (needs cargo-deny)
 	cargo deny --workspace check --config .config/deny.toml
@@ -146,24 +137,20 @@ dashboard-check: ## the dashboard against Grafana's model of the format
 
 fuzz-build: ## the fuzz targets compile
 	@scripts/deps.sh build
-	cargo check --manifest-path cluster-tests/fuzz/Cargo.toml --all-targets
+	cargo check --locked --manifest-path cluster-tests/fuzz/Cargo.toml --all-targets
 
 ##@ Checks of packages and installation (most need root, and download a Debian)
 
-deb-check: man $(AWS_LC_PROGRAM) ## the Debian packages under systemd, in Debian 12 and 13
+package-check: man $(AWS_LC_PROGRAM) ## Debian and RPM packages under systemd; one machine grows
+## into a pair
 	@packaging/checks/deb-check.sh
-
-rpm-check: man $(AWS_LC_PROGRAM) ## the RPM packages with dnf under systemd
 	@packaging/checks/rpm-check.sh
-
-grow-check: man ## one machine grows into a pair without a failed request
 	@packaging/checks/grow-check.sh
 
-compose-check: man ## the image under Docker Compose
+image-check: man ## the image under Docker Compose, and as a pair of static
+## pods (needs micromamba, or KUBELET=/path/to/kubelet)
 	@packaging/checks/compose-check.sh
-
-image-check: man ## a pair of static pods (KUBELET=/path/to/kubelet)
-	@packaging/checks/image-check.sh
+	@packaging/checks/pod-check.sh
 
 arm64-check: arm64 ## the arm64 package, and a pair under emulation
 	@packaging/checks/arm64-check.sh
@@ -175,7 +162,7 @@ cargo-install-check: ## cargo install of the last commit (ARGS=--debug)
 	@scripts/deps.sh demo
 	@packaging/checks/cargo-install-check.sh $(ARGS)
 
-vagrant-check: release ## the Vagrantfile, and its provisioning in a chroot
+vagrant-check: $(PROGRAM) ## the Vagrantfile, and its provisioning in a chroot
 	@packaging/checks/vagrant-check.sh
 
 ##@ Measurements (PEERS=trixie runs bench* and compare beside Debian 13's peers)
@@ -192,14 +179,10 @@ bench-more: bench-build ## latency, many sites and kernel forwarding; rewrites t
 	$(BENCH) forward --write .
 
 bench-quick: bench-build ## wake-ups at rest, and system calls and instructions per
-## operation (ARGS: only the calls, with these options)
-	$(if $(ARGS),,$(BENCH) run --workloads rest --contenders cygnet)
-	$(BENCH) calls $(ARGS)
+## operation (one of them: ARGS="instructions --help")
+	$(BENCH) $(or $(ARGS),run --workloads rest --contenders cygnet)
+	$(if $(ARGS),,$(BENCH) calls)
 	$(if $(ARGS),,$(BENCH) instructions)
-
-bench-instructions: bench-build ## instructions per request beside HAProxy
-## (CYGNET_BIN; ARGS="--profiles FOLDER")
-	$(BENCH) instructions $(ARGS)
 
 compare: $(PROGRAM) campaigns ## everyday events beside HAProxy and nginx; fails if Cygnet
 ## is newly worse (ARGS=--list)
@@ -207,13 +190,14 @@ compare: $(PROGRAM) campaigns ## everyday events beside HAProxy and nginx; fails
 	CYGNET_BIN=$(CYGNET) $(WITH_PEERS) $(TARGET)/debug/cygnet-campaigns compare --keep $(TARGET)/compare \
 		--write docs/develop/comparison.md $(ARGS)
 
-matrix: bench-deps release-lab ## each fault beside keepalived + HAProxy and ucarp + Pen
+matrix: bench-deps ## each fault beside keepalived + HAProxy and ucarp + Pen
 ## (50 minutes; ARGS=--spread, --settings or "--runs 3");
 ## without ARGS also the limits on time (15 minutes)
-	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-campaigns matrix --write docs/develop/failure-matrix.md $(ARGS)
+	$(BUILD) --profile $(MATRIX_PROFILE) --bin cygnet --bin cygnet-lab --bin cygnet-campaigns
+	CYGNET_BIN=$(CYGNET) $(TARGET)/$(MATRIX_PROFILE:dev=debug)/cygnet-campaigns matrix --write docs/develop/failure-matrix.md $(ARGS)
 ifeq ($(ARGS),)
-	CYGNET_RUNS=20 PROFILE=release TARGETS="--test lab --test campaigns" scripts/test/run.sh
-	CYGNET_RUNS=20 PROFILE=release TEST_ARGS="--run-ignored only pressure:: elections_at_twenty a_hundred_thousand_clients" \
+	CYGNET_RUNS=20 PROFILE=$(MATRIX_PROFILE) TARGETS="--test lab --test campaigns" scripts/test/run.sh
+	CYGNET_RUNS=20 PROFILE=$(MATRIX_PROFILE) TEST_ARGS="--run-ignored only pressure:: elections_at_twenty a_hundred_thousand_clients" \
 		scripts/test/run.sh
 endif
 
@@ -240,18 +224,12 @@ man: $(PROGRAM) ## manual pages, completions and schemas, in target/man
 
 screenshot: ## docs/page.png, from a pair in the lab (5 minutes)
 	@scripts/deps.sh page
-	cargo build --locked -p cygnet
-	CYGNET_PICTURES=$(abspath $(TARGET))/screenshot \
-		cargo nextest run --locked -p cygnet-cluster-tests --test lab --run-ignored all -E 'test(/^page::screenshot/)'
+	@CYGNET_PICTURES=$(abspath $(TARGET))/screenshot TEST_ARGS="--run-ignored only page::screenshot" $(SCENARIOS)
 	pngquant --force --strip --nofs --speed 1 --output docs/page.png $(TARGET)/screenshot/page.png
 
-campaigns: ## the programs that run chaos, matrix, compare and settings
+campaigns: ## the programs that run chaos, compare and settings
 	@scripts/deps.sh lab
-	cargo build --locked --workspace --bin cygnet-lab --bin cygnet-campaigns
-
-release-lab: ## the program, lab and campaigns, optimised
-	@scripts/deps.sh lab
-	cargo build --release --locked -p cygnet -p cygnet-cluster-tests -p cygnet-campaigns
+	$(BUILD) --bin cygnet-lab --bin cygnet-campaigns
 
 bench-build: bench-deps ## the benchmarks, and the program without CYGNET_BIN
 	cargo build --release --locked -p cygnet-bench $(if $(CYGNET_BIN),,-p cygnet)

@@ -6,13 +6,15 @@
 //! and [`backend`] what a server sees. When the body ends, the kernel takes everything away: no name collides, no
 //! process and no address is left.
 //!
-//! Environment: `CYGNET_BIN` names the program under test (default: the one in the target folder),
-//! `CYGNET_OLD_BIN` that of the previous release, `CYGNET_RUNS` how
-//! often a measured scenario repeats (default 1), `CYGNET_CONNECTIONS` and `CYGNET_RELOADS` how long the tests of integrity and of
-//! reloading are (default 1,000 and 20; `make integrity` takes 10,000 and 200), how many connections live through a crash (default 200; `make crashes`
-//! takes 1,000), `CYGNET_FIGURES` the file that the figures are appended to (default
-//! `figures.txt` in the target folder), `CYGNET_RUN_FOLDER` where the logs of failed scenarios stay,
-//! `CYGNET_LAB_ROOTLESS` makes root go through a user namespace, too.
+//! | variable | meaning |
+//! |---|---|
+//! | `CYGNET_BIN` | the program under test; by default the one in the target folder |
+//! | `CYGNET_OLD_BIN` | the program of the previous release |
+//! | `CYGNET_RUNS` | how often a measured scenario repeats; by default once |
+//! | `CYGNET_CONNECTIONS`, `CYGNET_RELOADS` | the size of the scenarios of `make crashes` |
+//! | `CYGNET_FIGURES` | the file that figures are appended to; by default `figures.txt` in the target folder |
+//! | `CYGNET_RUN_FOLDER` | where the logs of failed scenarios stay |
+//! | `CYGNET_LAB_ROOTLESS` | makes root go through a user namespace too |
 
 pub mod addresses;
 pub mod attacker;

@@ -2,14 +2,16 @@
 # Checks vagrant/ without a virtual machine: the Vagrantfile by `vagrant validate`, and each machine's provisioning by running it in
 # a fresh Debian 12 (debootstrap, an overlay and namespaces for each machine), which starts nothing but must leave
 # the program, its unit and its configuration in their places. Root; downloads about 100 MB the first time.
+#   CYGNET_BIN: a ready program
 set -eu
 . "$(dirname -- "$0")/../../scripts/common.sh"
 . "$ROOT/scripts/debian.sh"
 cd "$ROOT"
 WORK=$TARGET/vagrant-check
+PROGRAM=${CYGNET_BIN:-$TARGET/release/cygnet}
 
 [ "$(id -u)" -eq 0 ] || die "root is needed (debootstrap, chroot)"
-[ -x "$TARGET/release/cygnet" ] || die "$TARGET/release/cygnet is not there: make release first"
+[ -x "$PROGRAM" ] || die "$PROGRAM is not there: make release first"
 scripts/deps.sh vagrant
 mkdir -p "$WORK"
 
@@ -25,7 +27,7 @@ rm -rf "$SHARED"
 mkdir -p "$SHARED/target/release"
 for item in scripts packaging examples vagrant docs Cargo.toml; do cp -a "$item" "$SHARED/"; done
 rm -rf "$SHARED/vagrant/.vagrant"
-cp "$TARGET/release/cygnet" "$SHARED/target/release/"
+cp "$PROGRAM" "$SHARED/target/release/cygnet"
 
 # provision NAME SCRIPT TEST: in an overlay of its own. TEST is a shell script, run after the provisioning.
 provision() {

@@ -25,6 +25,6 @@ cargo nextest run --target-dir "$FAST" --cargo-profile "$PROFILE" --locked --no-
 CYGNET_BIN=$(readlink -f "$FAST/$folder/cygnet")
 export CYGNET_BIN
 # shellcheck disable=SC2086
-cargo nextest run --cargo-profile "$PROFILE" --locked --no-fail-fast -p cygnet-cluster-tests \
+cargo nextest run --cargo-profile "$PROFILE" --locked --no-fail-fast --workspace --exclude cygnet-bench --test lab \
     -E 'test(/^pen(_compat)?::/) + test(/tls/)' ${TEST_ARGS:-} || result=$?
 exit "$result"

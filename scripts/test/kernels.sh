@@ -1,9 +1,10 @@
 #!/bin/sh
-# Boots the kernels of Debian releases under emulation, and runs the tests of kernel forwarding and of `spread` on each (docs/develop/testing.md).
+# Boots the kernels of Debian releases under emulation, and runs the tests that depend on the kernel on each (docs/develop/testing.md).
 #
 #   scripts/test/kernels.sh [FILTER...]   the tests whose names contain a filter, instead of the usual ones
 #   SUITES="bookworm trixie"         the releases; bookworm-backports works too
 #   PROFILE=dev                      cargo profile (dev or release)
+#   CYGNET_BIN                       a ready program; an optimised one is much quicker under emulation
 #
 # Needs no root. The guest has no network card, and sees this machine's files read-only.
 set -eu
@@ -14,6 +15,9 @@ cd "$ROOT"
 profile
 WORK=$(realpath -m "$TARGET/kernels")
 PASSED="kernels: all tests passed"
+NETLINK_TESTS="netfilter:: sockets::flows:: network::kernel::lifetime::"
+LAB_TESTS="crashes::aftermath:: spread::silence::a_frozen moves::six:: filtered_moves::sessions_survive \
+flows::paths::fragmented_flows_survive_moves probes::a_closed_standby probes::a_forwarded_port"
 [ "$(uname -m)" = x86_64 ] || die "the guest runs this machine's programs, and is an x86_64"
 
 # Runs an apt command that knows only the suite in $kernel, and leaves the machine's package lists alone.
@@ -67,14 +71,13 @@ END
 
 # Builds the programs, and copies them without debug information: the guest reads them slowly.
 build_programs() {
-    set -- --locked --profile "$PROFILE" -p cygnet -p cygnet-cluster-tests -p cygnet-netlink
     mkdir -p "$WORK/bin"
-    cargo test "$@" --no-run --lib --test lab --message-format json-render-diagnostics >"$WORK/build.json"
-    cargo build "$@" --bins --examples
+    scripts/test/run.sh quick --programs >"$WORK/build.json"
     for name in cygnet_netlink lab; do
         strip -o "$WORK/bin/$name" "$(sed -n "s|.*\"executable\":\"\([^\"]*/$name-[0-9a-f]*\)\".*|\1|p" "$WORK/build.json")"
     done
-    for name in cygnet cygnet-lab; do strip -o "$WORK/bin/$name" "$TARGET/$folder/$name"; done
+    strip -o "$WORK/bin/cygnet-lab" "$TARGET/$folder/cygnet-lab"
+    strip -o "$WORK/bin/cygnet" "${CYGNET_BIN:-$TARGET/$folder/cygnet}"
 }
 
 # Writes the guest's first process. Its argument is the folder of the kernel.
@@ -113,7 +116,7 @@ boot() {
 }
 
 build_programs
-write_guest "${*:-netfilter::forward:: netfilter::conntrack:: netfilter::spread:: network::kernel::lifetime::}" "${*:-crashes::aftermath:: spread::silence::a_frozen}"
+write_guest "${*:-$NETLINK_TESTS}" "${*:-$LAB_TESTS}"
 failed=""
 for suite in ${SUITES:-bookworm trixie}; do
     kernel=$WORK/$suite

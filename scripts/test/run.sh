@@ -57,7 +57,7 @@ cargo_test() { cargo test $packages --profile "$PROFILE" --locked "$@"; }
 # The scenarios start the real program, and cargo builds that for the test programs called `suite`.
 # shellcheck disable=SC2086 # words
 cargo_test --no-run ${TARGETS:+$TARGETS --test suite}
-CYGNET_BIN=${CYGNET_BIN:-$TARGET/$folder/cygnet}
+CYGNET_BIN=$(realpath "${CYGNET_BIN:-$TARGET/$folder/cygnet}")
 export CYGNET_BIN
 
 # Prints the tier and the name of each test. A line of the tiers that matches no test is an error, unless its
@@ -155,7 +155,7 @@ result=0
 if cargo nextest --version >/dev/null 2>&1; then
     # .config/nextest.toml: what needs the machine for itself runs alone.
     logged cargo nextest run $packages --cargo-profile "$PROFILE" --locked --no-fail-fast --test-threads "$threads" \
-        ${TARGETS:-} ${TEST_ARGS:-} -E "$expression" || result=$?
+        -E "$expression" ${TARGETS:-} ${TEST_ARGS:-} || result=$?
     totals=$(sed 's/\x1b\[[0-9;]*m//g' "$LOG" | grep -E '^ +Summary ' | tail -n 1 | sed 's/^ *//') || totals=""
     [ -n "$totals" ] || totals="the runner gave no totals: see above"
 else

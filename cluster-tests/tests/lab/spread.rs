@@ -1,4 +1,4 @@
-//! Several nodes serve one address at once (docs/pair/spread.md). `make spread` also runs the longer scenarios.
+//! Several nodes serve one address at once (docs/pair/spread.md). `make spread` runs the longer scenarios.
 //!
 //! The traps of single packets, such as SYN cookies and ICMP errors, are in `netlink/src/netfilter/spread/tests.rs`.
 

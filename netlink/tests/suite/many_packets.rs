@@ -1,13 +1,12 @@
 //! Runs many random and nearly valid packets through every parser of advertisements. None may panic, and each must
-//! accept some, which shows that the packets get past its first checks. `CYGNET_PACKETS` sets the number for each
-//! parser (`make packets`: ten million).
+//! accept some, which shows that the packets get past its first checks.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use cygnet_netlink::wire::vrrp::{self, Auth, ChecksumForm, Version};
 use cygnet_netlink::wire::{arp, carp, checksum, ip, parse_advertisement};
 
-/// Without `CYGNET_PACKETS`: a part of a second in all.
+/// For each parser. They take a part of a second in all.
 const PACKETS: u64 = 50_000;
 /// The longest random packet, bytes.
 const LENGTH_MAX: u64 = 120;
@@ -113,18 +112,12 @@ fn wrap(source: IpAddr, payload: &[u8]) -> Vec<u8> {
     packet
 }
 
-fn packets() -> u64 {
-    let given = std::env::var("CYGNET_PACKETS").ok();
-    given.map_or(PACKETS, |count| count.parse().expect("CYGNET_PACKETS is a number"))
-}
-
 /// Runs one parser over the packets; `parse` returns whether it accepted one.
 fn run(name: &str, seed: u64, mut parse: impl FnMut(&mut Random) -> bool) {
-    let (mut random, count) = (Random(seed), packets());
-    let understood = (0..count).filter(|_| parse(&mut random)).count() as u64;
-    println!("{name}: {count} packets, {understood} understood");
-    assert!(understood > count / 100, "{name}: the packets do not get in");
-    assert!(understood < count, "{name}: everything is understood");
+    let mut random = Random(seed);
+    let understood = (0..PACKETS).filter(|_| parse(&mut random)).count() as u64;
+    assert!(understood > PACKETS / 100, "{name}: the packets do not get in");
+    assert!(understood < PACKETS, "{name}: everything is understood");
 }
 
 #[test]

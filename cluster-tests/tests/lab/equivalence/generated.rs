@@ -1,4 +1,4 @@
-//! A few seeds of the oracle in `cluster-tests/oracle/`. `make import-oracle` runs more.
+//! A few seeds of the oracle in `cluster-tests/oracle/`. `make import-check` runs more.
 
 use std::process::Command;
 

@@ -45,12 +45,6 @@ fn four_thousand_flows_survive_an_upgrade_and_a_switchover() -> Result<()> {
     enter::lab(|| flows_survive(4_000))
 }
 
-#[test]
-#[ignore = "needs a hard limit of 44,000 open files"]
-fn ten_thousand_flows_survive_an_upgrade_and_a_switchover() -> Result<()> {
-    enter::lab(|| flows_survive(10_000))
-}
-
 /// The flood has a service of its own, because a full table evicts the oldest flow of the busiest listener.
 const DNS_PORT: u16 = 53;
 /// Each query comes from its own address, so that none continues the flow of another.

@@ -1,19 +1,27 @@
 #!/bin/sh
 # The image and the static pod under a real kubelet and containerd, on two fresh Debian 13 machines, as docs/operate/kubernetes.md describes
 # it: they form a pair, and a node that crashes or is removed leaves no address behind. Root.
-#   KUBELET: the kubelet, which Debian does not have; by default that in PATH    CYGNET_BIN: a ready program
+#   KUBELET: the kubelet, which Debian does not have; by default that of conda-forge    CYGNET_BIN: a ready program
 set -eu
 . "$(dirname -- "$0")/../../scripts/common.sh"
 . "$ROOT/scripts/debian.sh"
 . "$ROOT/packaging/checks/machines.sh"
 cd "$ROOT"
 
-OUT=$TARGET/image-check
+install_kubelet() {
+    prefix=$(realpath -m "$TARGET/kubelet")
+    KUBELET=$prefix/conda/bin/kubelet
+    if [ -x "$KUBELET" ]; then return; fi
+    have micromamba || die "a kubelet is needed: install micromamba, or set KUBELET=/path/to/kubelet"
+    micromamba create --yes --quiet --root-prefix "$prefix/mamba" --prefix "$prefix/conda" \
+        --override-channels --channel conda-forge --no-deps kubernetes-node=1.34
+}
+
+OUT=$TARGET/pod-check
 if [ "${1:-}" != isolated ]; then
     [ "$(id -u)" -eq 0 ] || die "root is needed (debootstrap, systemd-nspawn)"
-    KUBELET=${KUBELET:-$(command -v kubelet)} || die "a kubelet is needed: make image-check KUBELET=/path/to/kubelet"
-    scripts/deps.sh debian
-    scripts/deps.sh image
+    [ -n "${KUBELET:-}" ] || install_kubelet
+    scripts/deps.sh debian image
     host_root trixie
     rm -rf "$OUT"
     OUT=$OUT scripts/package/image.sh >/dev/null
@@ -24,8 +32,8 @@ if [ "${1:-}" != isolated ]; then
     umoci insert --image "$OUT/pause:localhost/pause:1" "$BASE/usr/bin/busybox" /sleep
     umoci config --image "$OUT/pause:localhost/pause:1" --config.entrypoint /sleep --config.cmd inf
     tar -C "$OUT/pause" -cf "$OUT/pause.tar" .
-    isolated packaging/checks/image-check.sh isolated
-    say "image-check: passed"
+    isolated packaging/checks/pod-check.sh isolated
+    say "pod-check: passed"
     exit
 fi
 
