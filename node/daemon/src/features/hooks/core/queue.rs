@@ -13,6 +13,7 @@ use cygnet_ha::vip::Role;
 use cygnet_traffic::hash::hash_of_name;
 use serde::{Deserialize, Serialize};
 
+use super::duplicates::are_alike;
 use super::retry::{Ended, HookFailure, PAUSE_MAX, Retry};
 use super::roles::Roles;
 use super::{Action, Inputs, Run, role_of, subject_of, synthetic_event};
@@ -444,8 +445,13 @@ impl Queue {
     pub(super) fn is_outdated(&self) -> bool {
         let first = self.waiting.front().filter(|_| self.hook.latest_only || self.hook.certificate.is_some());
         first.is_some_and(|first| {
+            // Until its commit, an event may turn out to be a duplicate, for which no node runs the hook.
+            let supersedes = |later: &Waiting| {
+                let may_be_duplicate = later.number.is_none() && are_alike(&first.event, &later.event);
+                later.event.subject == first.event.subject && !may_be_duplicate
+            };
             role_of(&first.event) == Some(Role::Active) && self.hook.follows_holder(&first.event.subject)
-                || self.waiting.iter().skip(1).any(|later| later.event.subject == first.event.subject)
+                || self.waiting.iter().skip(1).any(supersedes)
         })
     }
 

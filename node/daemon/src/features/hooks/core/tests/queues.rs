@@ -195,6 +195,20 @@ fn a_server_that_both_nodes_find_down_is_reported_once() {
 }
 
 #[test]
+fn an_event_is_not_skipped_for_its_own_duplicate() {
+    let mut rig = Rig::alone("events = ['server-down']\nlatest_only = true");
+    rig.record(Severity::Info, "service web", "server-down");
+    let event = rig.events.newest(1, |_| true).remove(0);
+    // The other node has recorded it first, and has passed its turn on.
+    rig.commit(2, &event);
+    rig.hear(true, waiting_for(&rig, 1, 1), None);
+    let mut runs = rig.pass(1);
+    rig.commit(1, &event);
+    runs.extend(rig.pass(10));
+    assert_eq!(Vec::from_iter(runs.iter().map(Run::id)), [(2, 2, 1)]);
+}
+
+#[test]
 fn the_events_of_an_earlier_process_keep_the_order_of_the_log() {
     let (own, earlier, peer) = ((1, 8), (1, 7), (2, 1));
     let event = |sequence| Event {
