@@ -1,7 +1,7 @@
 //! The status page: a live view of the cluster for browsers. It only reads the API, and loads nothing from other sites.
 //!
 //! The files in `page/` are served as they are written, without a build step. `main.js` polls the API and draws one of
-//! `views/`, which are composed of `parts/`. `make page-lint` checks them with the tools in `package.json`.
+//! `views/`, which are composed of `parts/`. `make check` checks them with the tools in `package.json`.
 
 #[cfg(test)]
 mod tests;
