@@ -7,7 +7,7 @@ mod silence;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use cygnet_lab::figures::figure;
 use cygnet_lab::net::nft;
 use cygnet_lab::pair::{BACK, CLIENT, FRONT};
@@ -233,11 +233,13 @@ fn a_switchover_to_a_node_that_does_not_reach_all_others_is_refused() -> Result<
         for interface in [FRONT, BACK] {
             cluster.lab.partition(interface, NODES[1], NODES[2])?;
         }
+        let mut text = String::new();
         wait::until(LIMIT, "a refusal", || {
             let output = cluster.node(NODES[0])?.command(&["switchover", "--to", NODES[1], "--dry-run"])?;
-            let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+            text = String::from_utf8([output.stdout, output.stderr].concat())?;
             Ok((!output.status.success() && text.contains("lb2 does not reach lb3")).then_some(()))
         })
+        .context(text)
     })
 }
 

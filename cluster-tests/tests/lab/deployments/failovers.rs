@@ -261,7 +261,9 @@ fn writers_follow_patroni_through_a_switchover_and_a_crash() -> Result<()> {
             let status = format!("curl -so /dev/null -w %{{http_code}} {}:8008/{role}", ADDRESSES[server]);
             until_prints(NODES[server], &status, "200")?;
         }
-        let all = Deployed::start(pair, &format!("{PATRONI}\n{BY_HTTP}"))?;
+        // Both readers have one address, so its hash would put them on the same replica.
+        let example = PATRONI.replace("source-hash", "round-robin");
+        let all = Deployed::start(pair, &format!("{example}\n{BY_HTTP}"))?;
         all.agree("replicas", ["down", "up", "up"])?;
         all.agree("by-http", ["up", "down", "down"])?;
         until_prints(CLIENT, &format!("{} -c 'CREATE TABLE written (number int)'", psql(5432)), "")?;
@@ -270,7 +272,7 @@ fn writers_follow_patroni_through_a_switchover_and_a_crash() -> Result<()> {
         })?;
         let writer = Client::reconnecting("writer", &psql(5432), WRITE)?;
         let by_http = Client::reconnecting("by-http", &psql(5434), WRITE)?;
-        // One on each replica: both are promoted in turn.
+        // One on each replica.
         let reader = |name| Client::session(name, &psql(5433), "SELECT inet_server_addr();");
         let readers = [reader("reader1")?, reader("reader2")?];
         let on_third =
@@ -288,7 +290,14 @@ fn writers_follow_patroni_through_a_switchover_and_a_crash() -> Result<()> {
         writer.reaches(1)?;
         by_http.reaches(1)?;
         all.agree("replicas", ["up", "down", "up"])?;
-        readers.iter().try_for_each(Client::is_unbroken)?;
+        on_third.is_unbroken()?;
+        // A server that has lost its role loses its sessions.
+        until(SLOW, "the session on the promoted replica to end", || {
+            Ok(readers
+                .iter()
+                .any(|reader| reader.0.log().contains("connection to server was lost"))
+                .then_some(()))
+        })?;
 
         // Patroni stops first, so that it does not restart its PostgreSQL, which is not its child.
         members[1].signal(Signal::Kill)?;
@@ -299,7 +308,9 @@ fn writers_follow_patroni_through_a_switchover_and_a_crash() -> Result<()> {
         let successor = until(SLOW, "a third primary", || Ok(writer.servers().get(2).copied()))?;
         by_http.reaches(successor)?;
         writer.wrote_to(&[0, 1, successor])?;
-        on_third.is_unbroken()?;
+        if successor != 2 {
+            on_third.is_unbroken()?;
+        }
         // Without the state in the body, the leader lock alone decides, and a write may meet a replica that is about to be promoted.
         ensure!(by_http.servers() == [0, 1, successor], "{}", by_http.0.log());
         let log = members[2].log();
@@ -311,7 +322,7 @@ fn writers_follow_patroni_through_a_switchover_and_a_crash() -> Result<()> {
 #[test]
 #[ignore = "make examples-check"]
 fn writers_follow_the_primary_behind_pgbouncer_and_a_full_one_keeps_its_sessions() -> Result<()> {
-    const POOLER: &str = r#"printf '"cygnet" "secret"\n"postgres" "app"\n' > users
+    const POOLER: &str = r#"printf '"cygnet" "%s"\n"postgres" "app"\n' "$PASSWORD" > users
 printf '%s\n' '[databases]' "shop = host=$A dbname=postgres" '[pgbouncer]' "listen_addr = $A" 'unix_socket_dir =' \
     'auth_type = md5' 'auth_file = users' 'pool_mode = transaction' 'max_client_conn = 10' 'server_login_retry = 1' > ini"#;
     const PSQL: &str = "env PGPASSWORD=app psql -h 192.0.2.100 -p 6432 -U postgres -qAt shop";
@@ -319,10 +330,10 @@ printf '%s\n' '[databases]' "shop = host=$A dbname=postgres" '[pgbouncer]' "list
     enter::lab(|| {
         let pair = with_three_servers()?;
         let [one, two] = Postgres::replicating()?;
-        let script = format!("{POOLER}\nexec {AS_POSTGRES} pgbouncer ini");
+        let script = format!("PASSWORD='{CHECK_PASSWORD}'\n{POOLER}\nexec {AS_POSTGRES} pgbouncer ini");
         let _poolers = [serve("pgbouncer", 0, &script)?, serve("pgbouncer", 1, &script)?];
-        command::run("sh", &["-ec", &format!("umask 077; echo secret > {}/check.password", enter::FILES)])?;
-        let all = Deployed::start(pair, &PGBOUNCER.replace("/etc/cygnet", enter::FILES))?;
+        let all =
+            Deployed::start(pair, &PGBOUNCER.replace("/etc/cygnet/check.password", "cluster:db-check"))?;
         all.agree("primary", ["up", "down"])?;
         let writer = Client::reconnecting("writer", PSQL, WRITE)?;
         writer.reaches(0)?;
