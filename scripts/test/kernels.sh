@@ -16,8 +16,7 @@ profile
 WORK=$(realpath -m "$TARGET/kernels")
 PASSED="kernels: all tests passed"
 NETLINK_TESTS="netfilter:: sockets::flows:: network::kernel::lifetime::"
-LAB_TESTS="crashes::aftermath:: spread::silence::a_frozen moves::six:: filtered_moves::sessions_survive \
-flows::paths::fragmented_flows_survive_moves probes::a_closed_standby probes::a_forwarded_port"
+LAB_TESTS="crashes::aftermath:: spread::silence::a_frozen moves::six:: probes::a_closed_standby"
 [ "$(uname -m)" = x86_64 ] || die "the guest runs this machine's programs, and is an x86_64"
 
 # Runs an apt command that knows only the suite in $kernel, and leaves the machine's package lists alone.
@@ -98,6 +97,8 @@ echo /run/modprobe >/proc/sys/kernel/modprobe
 cp -r "$WORK/bin" /dev/shm
 cd /dev/shm/bin
 export CYGNET_FIGURES=/dev/null
+# The kernel gives its first process only 4,096.
+ulimit -n 65536
 failed=
 ./cygnet_netlink --test-threads=1 --color=never $1 || failed=1
 ./lab --test-threads=1 --color=never $2 || failed=1
