@@ -860,8 +860,9 @@ impl Machine {
 
     /// The name of a living node that would lose its connections if `successor` were the holder.
     pub(crate) fn unknown_to(&self, successor: u64) -> Option<&str> {
-        let walk = &self.roster.get(successor).filter(|peer| peer.is_alive())?.report.walk;
-        let (id, _) = self.roster.alive().find(|(id, _)| *id != successor && !walk.contains(id))?;
+        // Its walk would not tell, because a silent node stays there while this node vouches for it.
+        let hears = &self.roster.get(successor).filter(|peer| peer.is_alive())?.report.hears;
+        let (id, _) = self.roster.alive().find(|(id, _)| *id != successor && !hears.contains(id))?;
         Some(&self.members().iter().find(|node| node.id == id)?.name)
     }
 
