@@ -136,7 +136,7 @@ impl Plan {
                     self.digests.insert(name.clone(), Some(digest.clone()));
                     // A file that the copy has never named is not its source.
                     if exists {
-                        self.left.extend(why_in_the_way(&path, &directory, digest));
+                        check_not_in_the_way(&path, &directory, digest)?;
                         continue;
                     }
                 }
@@ -206,15 +206,15 @@ fn is_plain(path: &Path, directory: &Path) -> bool {
         && path.extension().is_none_or(|extension| !extension.eq_ignore_ascii_case("toml"))
 }
 
-/// Describes a file of the copy's directory that has the name of a shared file, but another content.
-fn why_in_the_way(path: &Path, directory: &Path, digest: &str) -> Option<String> {
-    let differs = is_plain(path, directory) && sources::read(path).is_ok_and(|it| digest_of(&it) != digest);
-    differs.then(|| {
-        format!(
-            "{} is not the cluster's file of that name: move it away, run `cygnet config update` again, and repeat your edit",
-            path.display()
-        )
-    })
+/// Refuses a file of the copy's directory that has the name of a shared file, but another content. That happens before any
+/// write: once the text names the file by its digest, no later update would fetch it.
+fn check_not_in_the_way(path: &Path, directory: &Path, digest: &str) -> Result<(), ApiError> {
+    if is_plain(path, directory) && sources::read(path).is_ok_and(|it| digest_of(&it) != digest) {
+        let error = format!("{} is not the cluster's file of that name; nothing was updated", path.display());
+        let remedy = "move it away, run this command again, and then repeat your edit";
+        return Err(ApiError::new(ErrorCode::Error, error, remedy));
+    }
+    Ok(())
 }
 
 fn why_left(path: &Path, updated: &UpdatedFile, digest: &str) -> String {
