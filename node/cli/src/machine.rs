@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cygnet_base::names::listed;
+
 use super::counts::Drain;
 use super::exit::{CommandResult, Exit, Stop};
 use super::server::SetArgs;
@@ -30,7 +32,7 @@ pub(super) fn drain(
         let question = format!(
             "{} has the last usable server of {}: new clients may be refused. Drain it?",
             first.machine,
-            first.without_server.join(", ")
+            listed(&first.without_server)
         );
         session.confirm(which.yes, &question)?;
     }
@@ -100,7 +102,7 @@ fn print_result(
     let name =
         if *machine == address.to_string() { machine.clone() } else { format!("{machine} ({address})") };
     let there: Vec<String> = servers.iter().map(|one| format!("{} {}", one.service, one.server)).collect();
-    let there = if there.is_empty() { "no service has a server there".to_owned() } else { there.join(", ") };
+    let there = if there.is_empty() { "no service has a server there".to_owned() } else { listed(&there) };
     let line = format!("{name} {state}: {there}");
     let query = CountsQuery { machine: Some(*address), ..CountsQuery::default() };
     match set.admin {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use cygnet_base::names::FirstNames;
+use cygnet_base::names::{self, FirstNames};
 use cygnet_config::shortened;
 use cygnet_daemon::base::api::types::{Admin, ApiError, ErrorCode};
 use cygnet_daemon::types::counts::CountsQuery;
@@ -122,7 +122,7 @@ pub(super) fn set(
         if admin == Admin::Drain && !lost.is_empty() {
             let question = format!(
                 "{address} is the last usable server of {}: new clients may be refused. Drain it?",
-                lost.join(", ")
+                names::listed(&lost)
             );
             session.confirm(args.yes, &question)?;
         }
@@ -138,7 +138,7 @@ pub(super) fn set(
         (true, true) => format!("would be {word} (dry run)"),
         (true, false) => format!("is {word}"),
     };
-    let line = format!("{address} {state}: {}", found.iter().map(describe).collect::<Vec<_>>().join(", "));
+    let line = format!("{address} {state}: {}", names::listed(&Vec::from_iter(found.iter().map(describe))));
     let body = AddressSet { address, changed, servers: &changes };
     if admin == Admin::Drain {
         let query = |server: ServerView| CountsQuery {

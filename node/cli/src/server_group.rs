@@ -74,7 +74,7 @@ pub(super) fn set(
         if setting.admin == Admin::Drain && !lost.is_empty() {
             let question = format!(
                 "{name} are the last usable servers of {}: new clients may be refused. Drain them?",
-                lost.join(", ")
+                cygnet_base::names::listed(&lost)
             );
             session.confirm(each.iter().all(|one| one.yes), &question)?;
         }
@@ -87,7 +87,7 @@ pub(super) fn set(
         (true, false) => format!("are {word}"),
     };
     let listed: Vec<String> = members.iter().map(server_address::describe).collect();
-    let line = format!("{name} {state}: {}", listed.join(", "));
+    let line = format!("{name} {state}: {}", cygnet_base::names::listed(&listed));
     let name = format!("the group {name}");
     if setting.admin == Admin::Drain {
         let moves = setting.moves && !setting.dry_run;

@@ -5,6 +5,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use cygnet_base::names::FirstNames;
 use cygnet_traffic::health::Health;
 
 use super::Session;
@@ -41,7 +42,7 @@ pub(super) fn until_up(
                 }
                 if started.elapsed() >= timeout {
                     let time = humantime::format_duration(timeout);
-                    let error = format!("{name} is not up after {time}: {}", obstacles.join("; "));
+                    let error = format!("{name} is not up after {time}: {}", FirstNames(&obstacles));
                     let remedy = "it stays ready, and gets clients as soon as it is up";
                     return Err(ApiError::new(ErrorCode::TimedOut, error, remedy).into());
                 }
