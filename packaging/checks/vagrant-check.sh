@@ -41,7 +41,7 @@ test "$(stat -c %G /etc/cygnet/node.toml)" = cygnet
 cygnet config check /etc/cygnet/node.toml /etc/cygnet/cluster.toml
 systemctl is-enabled cygnet.service
 systemd-analyze verify --man=no cygnet.service
-grep -q "^ExecStart=/usr/local/bin/cygnet run " /usr/lib/systemd/system/cygnet.service
+grep -qx "ExecStart=/usr/local/bin/cygnet run" /usr/lib/systemd/system/cygnet.service
 test ! -e /usr/sbin/policy-rc.d'
 SERVER='nginx -t -q
 systemctl is-enabled nginx.service
