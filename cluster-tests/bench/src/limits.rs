@@ -28,9 +28,11 @@ const LIMITS: &[(Workload, Measure, f64)] = &[
     (Workload::KeepAlive, Measure::Cpu, 1.2),
     (Workload::BulkOne, Measure::Cpu, 1.25),
     (Workload::BulkEight, Measure::Cpu, 1.45),
+    (Workload::TlsResume12, Measure::Cpu, 1.4),
+    (Workload::SiteAlone, Measure::Cpu, 1.2),
     (Workload::SiteFile, Measure::Cpu, 1.4),
-    (Workload::SiteFile100k, Measure::Cpu, 1.8),
-    (Workload::SiteUpload, Measure::Cpu, 1.6),
+    (Workload::SiteFile100k, Measure::Cpu, 1.6),
+    (Workload::SitePhp, Measure::Cpu, 1.55),
     // nginx keeps its connections to php-fpm, and Cygnet opens one for each script.
     (Workload::SitePhpKept, Measure::Cpu, 3.6),
     // The peers search for a free source port.
@@ -48,15 +50,15 @@ const LIMITS: &[(Workload, Measure, f64)] = &[
     (Workload::SiteTls, Measure::Writes, 2.1),
     (Workload::SiteTls, Measure::EpollCtl, 0.05),
     (Workload::SiteFile, Measure::Calls, 7.0),
-    (Workload::SiteFile100k, Measure::Calls, 9.5),
-    (Workload::SitePhp, Measure::Calls, 19.5),
+    (Workload::SiteFile100k, Measure::Calls, 9.0),
+    (Workload::SitePhp, Measure::Calls, 17.0),
     // accept4, socket, the delayed ACK (setsockopt, which saves a segment), its source (two setsockopt, bind), connect,
-    // two registrations, three reads, two writes, a shutdown, two closes: 17. The rest is
-    // epoll_wait, and an accept that finds no client.
-    (Workload::Connection, Measure::Calls, 18.0),
+    // two registrations, three reads, two writes, a shutdown, two closes: 17. One that is open at a tick gets its
+    // keepalive, so up to four more depend on the machine's speed. The rest is epoll_wait, and an accept that finds no client.
+    (Workload::Connection, Measure::Calls, 22.0),
     // One more read and write for the handshake, and the library's getpid, up to six times.
-    (Workload::TlsFullEcdsa, Measure::Calls, 27.0),
-    (Workload::TlsResume13, Measure::Calls, 26.0),
+    (Workload::TlsFullEcdsa, Measure::Calls, 31.0),
+    (Workload::TlsResume13, Measure::Calls, 30.0),
     // The datagrams that wait share a call, and a new flow reuses the socket of one that has ended.
     (Workload::UdpEcho, Measure::Calls, 3.0),
     (Workload::UdpFlow, Measure::Calls, 3.0),
