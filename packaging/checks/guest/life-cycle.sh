@@ -169,16 +169,17 @@ before=$(main_pid)
 /etc/needrestart/restart.d/cygnet.service
 test "$(main_pid)" = "$before"
 
-: a library that was replaced is taken without losing the connection, and the journal warns of an edited cluster file, which no node reads
+: a library that was replaced is taken without losing the connection, but the reload fails for an edited cluster file, which no node reads
 library=$(awk '/libssl/ { print $6; exit }' "/proc/$before/maps")
 cp "$library" "$library.new"
 mv "$library.new" "$library"
 sed 's/^name = "web"/&\nsticky = "5m"/' /etc/cygnet.toml >/etc/cygnet/cluster.toml
-/etc/needrestart/restart.d/cygnet.service
+if /etc/needrestart/restart.d/cygnet.service; then exit 1; fi
 is_another_process "$before"
 responds 3
-warns_of_file() { journal --priority=warning | grep '/etc/cygnet/cluster.toml differs'; }
+warns_of_file() { journal --priority=warning | grep '/etc/cygnet differs'; }
 eventually warns_of_file
+cp /etc/cygnet.toml /etc/cygnet/cluster.toml
 
 : logrotate accepts its file, and the node goes on in a new log
 curl --silent --fail http://192.0.2.100/
