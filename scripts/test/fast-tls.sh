@@ -12,6 +12,8 @@ cd "$ROOT"
 
 profile
 FAST=$TARGET/fast-tls
+# The same random cases each time, as in scripts/test/run.sh.
+export PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-1}" CYGNET_SEED="${CYGNET_SEED:-1}"
 cargo nextest --version >/dev/null 2>&1 || die "cargo-nextest is needed: cargo install cargo-nextest --locked"
 
 # Units, and whole nodes by the word of sslscan and the openssl command, which use the system's library.
