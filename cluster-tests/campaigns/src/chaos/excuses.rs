@@ -132,6 +132,8 @@ excuses! {
         KnownLimit("nodes-without-contact-each-send-an-alert");
     SenderDown "sender-down" "The all-clear waited for the node that had sent the alert.",
         KnownLimit("an-all-clear-can-be-late");
+    LostWhileDrained "lost-while-drained" "The node that was lost had been drained.",
+        Expected("A drained node may be stopped on purpose, so that sends no alert.");
     RenewedApart "renewed-apart" "Nodes without contact each renewed.",
         Expected("Neither node can know of the other's order.");
     RenewalHindered "renewal-hindered" "Faults left no time for a renewal before the expiry.",

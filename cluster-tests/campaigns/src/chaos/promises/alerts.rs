@@ -76,7 +76,11 @@ impl Condition {
                 None
             }
             Self::TwoPrimaries(_) => Some(has_two_primaries),
-            Self::NodeLost(node) => Some(timeline.is(Fact::NodeDown(node))),
+            Self::NodeLost(node) => {
+                let (is_down, is_drained) =
+                    (timeline.is(Fact::NodeDown(node)), timeline.is(Fact::NodeDrained(node)));
+                (!scene.excuses(Excuse::LostWhileDrained.when(is_down && is_drained))).then_some(is_down)
+            }
         }
     }
 
