@@ -77,6 +77,12 @@ impl Target {
         !self.serves && !self.keeps_address
     }
 
+    /// Whether a probe that stops at `stage` says something about this node. It does not if the routes or the firewall's
+    /// rules for clients come only with the address.
+    pub(super) fn can_test(&self, stage: Stage) -> bool {
+        stage == Stage::Output || !self.doubted.contains(&stage)
+    }
+
     /// A proxied port of a standby.
     #[must_use]
     pub fn new(port: Port) -> Self {

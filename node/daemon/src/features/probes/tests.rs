@@ -362,6 +362,21 @@ fn a_standby_that_drops_one_client_waits_for_its_path_test_and_repeats_it_after_
 }
 
 #[test]
+fn a_standby_does_not_wait_for_a_test_that_needs_the_address() {
+    let lacks_routes: Firewall = |_| ProbeFate::Stopped(Stage::RouteBack);
+    for (firewall, stage) in
+        [(lacks_routes, Stage::RouteBack), (CLOSED, Stage::Input), (ALLOW_PEER, Stage::Input)]
+    {
+        let mut pair = Pair::new([OPEN, firewall]);
+        pair.targets[1].doubted.push(stage);
+        pair.cores[1] = Core::default();
+        pair.serve();
+        assert_eq!(pair.cores[1].awaited(&pair.view(0)), [].into(), "{stage:?}");
+        assert_eq!(pair.report(1).verified_ms, None, "{stage:?}");
+    }
+}
+
+#[test]
 fn a_banned_client_is_no_longer_borrowed_or_held_against_a_standby() {
     let mut pair =
         Pair::new([OPEN, |test| if test == Test::Client(CLIENT.into()) { INPUT } else { ProbeFate::Passed }]);

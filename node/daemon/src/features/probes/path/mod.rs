@@ -82,8 +82,8 @@ pub(super) struct Path {
     is_suspect: bool,
     failure: Option<PathFailure>,
     takeover: Takeover,
-    /// This standby admits only some of the clients that another node has served.
-    drops_some_clients: bool,
+    /// Where this standby stops the probe of a client that another node has served.
+    client_stop: Option<Stage>,
     retests: Retests,
     comparison: Comparison,
     usage: Usage,
@@ -119,7 +119,7 @@ impl Path {
             is_suspect: false,
             failure: None,
             takeover: Takeover::None,
-            drops_some_clients: false,
+            client_stop: None,
             retests: Retests::default(),
             comparison: Comparison::default(),
             usage: Usage::default(),
@@ -142,13 +142,13 @@ impl Path {
             // The test is another one now.
             self.failure.take_if(|failure| !failure.is_certain);
             (self.demand, self.clients_due) = (Demand::default(), Time::ZERO);
-            self.drops_some_clients = false;
+            self.client_stop = None;
         }
         if matches!(target.access, Access::None(_)) && self.target.access != target.access {
             // No probe could end a failure, or renew a proof.
             (self.failure, self.proven) = (None, None);
             (self.peer, self.relay) = (PeerProbes::default(), Relay::default());
-            self.drops_some_clients = false;
+            self.client_stop = None;
         }
         if self.served.clients.is_empty() && target.selection == Selection::ByClient {
             self.failure = None;
@@ -200,7 +200,7 @@ impl Path {
         // A probe that was under way when its ban began may have failed for that.
         let has_lost_failure = self.failure.take_if(|failure| is_banned(failure.client)).is_some();
         if has_lost_failure || self.served.clients.len() < known {
-            self.drops_some_clients = false;
+            self.client_stop = None;
             self.clients_due = Time::ZERO;
         }
     }
@@ -334,7 +334,7 @@ impl Path {
             (self.is_outdated, self.recheck_due) = (false, now + RECHECK_GAP);
             self.peer.due = now;
             self.retests.on_host_changed();
-            if self.target.may_count_probes || self.drops_some_clients {
+            if self.target.may_count_probes || self.client_stop.is_some() {
                 self.clients_due = now;
             }
         }
@@ -477,9 +477,11 @@ impl Path {
         if !self.target.serves
             && self.served.clients.iter().all(|known| results.iter().any(|it| it.0 == *known))
         {
-            self.drops_some_clients = results.iter().any(|(client, outcome)| {
-                matches!(outcome, ProbeFate::Stopped(_)) && self.served.clients.contains(client)
+            let stops = results.iter().filter_map(|(client, outcome)| match outcome {
+                ProbeFate::Stopped(stage) if self.served.clients.contains(client) => Some(*stage),
+                _ => None,
             });
+            self.client_stop = stops.max_by_key(|stage| self.target.can_test(*stage));
         }
         // A forwarded client also gets no response if its server sends none.
         if has(ProbeFate::Passed) && self.target.selection == Selection::ByClient && !self.target.is_forwarded

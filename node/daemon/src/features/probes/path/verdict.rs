@@ -73,6 +73,7 @@ impl Path {
         let mut reports = view.balancers().filter_map(probes_of).filter(|report| report.sends).peekable();
         // A firewall may admit the other node, but no client.
         let lacks_client_test = !self.has_tried_client && !self.served.clients.is_empty();
+        let drops_client = self.client_stop.is_some_and(|stage| self.target.can_test(stage));
         let elsewhere = match (&self.failure, self.proof()) {
             (Some(failure), _) if failure.better.is_some() => Elsewhere::Passes,
             (Some(failure), _)
@@ -83,7 +84,7 @@ impl Path {
             _ if self.certain_failure().is_some() || self.is_testing() || lacks_client_test => {
                 Elsewhere::Unknown
             }
-            (_, proof) if matches!(proof, Proof::Dropped(_)) || self.drops_some_clients => {
+            (_, proof) if matches!(proof, Proof::Dropped(_)) || drops_client => {
                 let is_open = |report: &ProbeReport| {
                     let ports = &report.unverified_ports;
                     report.verified_ms.is_some() || (!ports.is_empty() && !ports.contains(&port))
@@ -152,7 +153,7 @@ impl Path {
             _ if self.demand.unrouted_stall().is_some() => {
                 return Proof::Unknown("it has no route to some clients");
             }
-            _ if self.drops_some_clients => {
+            _ if self.client_stop.is_some() => {
                 return Proof::Unknown("it drops a client that another node has served");
             }
             (_, Some(ProbeFate::Stopped(stage)), _) if is_missing => (stage, false),
@@ -166,9 +167,7 @@ impl Path {
             }
         };
         match stage {
-            _ if is_certain || stage == Stage::Output || !self.target.doubted.contains(&stage) => {
-                Proof::Dropped(self.dropped_at(stage))
-            }
+            _ if is_certain || self.target.can_test(stage) => Proof::Dropped(self.dropped_at(stage)),
             _ if self.target.serves => Proof::Unknown("probes take another way than its clients"),
             Stage::Input => Proof::Unknown("its firewall can be tested only while it has the address"),
             _ => Proof::Unknown("its routes can be tested only while it has the address"),
