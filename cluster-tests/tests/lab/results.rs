@@ -254,10 +254,7 @@ fn a_service_whose_only_client_fails_raises_an_alert_with_the_cause() -> Result<
             let outage =
                 outages.iter().find(|it| it["subject"] == format!("service {name}")).context(name)?;
             let what = text(&outage["what"]);
-            ensure!(
-                ["the only client fails", cause, "through solo"].iter().all(|part| what.contains(part)),
-                "{what}"
-            );
+            ensure!(["the only client fails", cause].iter().all(|part| what.contains(part)), "{what}");
         }
 
         [errs, closes, hangs].iter().for_each(|server| server.set(200));

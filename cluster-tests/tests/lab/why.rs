@@ -220,7 +220,7 @@ fn tcp_and_udp_are_explained_and_what_no_node_knows_is_named() -> Result<()> {
             "[[service]]\nname = 'fast'\nlisten = ['{VIP}:81']\nforward = 'kernel'\nservers = ['10.1.0.99:9000']"
         );
         let held = format!("[[service]]\nname = 'held'\nlisten = ['{VIP}:82']\nservers = ['{SERVER}']");
-        let mut all = start(&format!("{kernel}\n{held}"))?;
+        let all = start(&format!("{kernel}\n{held}"))?;
         for node in ["lb1", "lb2"] {
             wait::until(LIMIT, "the database's port", || {
                 let stream = inside::call(CLIENT, || Ok(TcpStream::connect((front_address(node), 5432))?));
@@ -238,11 +238,12 @@ fn tcp_and_udp_are_explained_and_what_no_node_knows_is_named() -> Result<()> {
             Ok((all.node("lb1")?.get("/v1/connections?service=held&client=192.0.2.10")?["total"] == 1)
                 .then_some(()))
         })?;
-        all.node("lb1")?.json(&["upgrade"])?;
+        let upgraded = all.node("lb1")?.json(&["upgrade"])?;
         says(&all, CUSTOMER, &["lb1", " db ", "no server is left"])?;
         drop(open);
 
-        all.node_mut("lb1")?.kill()?;
+        let successor = upgraded["to"]["pid"].as_u64().context("the new process")?;
+        command::signal(command::Signal::Kill, &[u32::try_from(successor)?])?;
         let text = says(&all, CUSTOMER, &["missing: failures through lb1"])?;
         ensure!(text.contains("no server is left"), "{text}");
         Ok(())
