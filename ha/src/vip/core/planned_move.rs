@@ -58,6 +58,11 @@ impl Planner<'_> {
                 .is_some_and(|it| !it.vip().is_active() && !it.vip().only_watches())
             {
                 Err(NotMoved::not_held(vip))
+            } else if request.needs_checks
+                && let Ok(to) = self.routers.new_holder(now, &vip, request.to.as_deref(), peers)
+                && peers.has_pending_check(to, &vip)
+            {
+                Err(NotMoved::early(vip, &peers.name(to)))
             } else {
                 self.begin_move(now, &vip, request, ticket.is_some()).map_err(|why| NotMoved::stays(vip, why))
             });
@@ -82,10 +87,6 @@ impl Planner<'_> {
         // Fails with the reason if this node does not hold the address.
         router.holder_mut().set_new_holder(None)?;
         let to = new_holder?;
-        if request.needs_checks && self.node.peers.has_pending_check(to, name) {
-            let to = self.node.peers.name(to);
-            return Err(format!("{to} has not passed all its checks yet; `cygnet why` names the check"));
-        }
         let spread = self.spreads.machine(name);
         if spread.is_some_and(|machine| machine.is_too_early_for(now, to)) {
             return Err("the nodes have only just begun to share it; try again in a moment".to_owned());

@@ -111,19 +111,29 @@ pub struct NotMoved {
     /// The address was not on this node any more, so nothing is left to move.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_not_held: bool,
+    /// The new holder has a pending check, so the request may succeed when that has ended.
+    #[serde(skip)]
+    pub is_early: bool,
 }
 
 impl NotMoved {
     /// An address that stays where it is.
     #[must_use]
     pub fn stays(vip: impl Into<String>, why: impl Into<String>) -> Self {
-        Self { vip: vip.into(), why: why.into(), unknown: false, is_not_held: false }
+        Self { vip: vip.into(), why: why.into(), unknown: false, is_not_held: false, is_early: false }
     }
 
     /// An address whose move has no known result.
     #[must_use]
     pub fn unknown(vip: impl Into<String>, why: impl Into<String>) -> Self {
         Self { unknown: true, ..Self::stays(vip, why) }
+    }
+
+    /// An address that stays, because the node `to` has a pending check.
+    #[must_use]
+    pub fn early(vip: impl Into<String>, to: &str) -> Self {
+        let why = format!("{to} has not passed all its checks yet; `cygnet why` names the check");
+        Self { is_early: true, ..Self::stays(vip, why) }
     }
 
     /// An address that had left the node before its move could begin.

@@ -112,7 +112,7 @@ impl PeerRequests {
             PeerRequest::Failures(query) => {
                 failures.here(&query).await.map(|report| PeerResponse::Failures(Box::new(report)))
             }
-            PeerRequest::CheckDrain => Ok(PeerResponse::DrainObjection(drain.objection())),
+            PeerRequest::CheckDrain => Ok(PeerResponse::DrainObjection(drain.objection().await)),
             PeerRequest::PendingDrain(drain) => {
                 servers.drains.receive(drain).await.map(|()| PeerResponse::DrainApplied)
             }

@@ -9,17 +9,21 @@ use super::consequences::consequences;
 use crate::base::api::ApiResult;
 use crate::base::api::types::{Admin, ApiError, ErrorCode};
 use crate::features::cluster::routes::RemovalCheck;
-use crate::operations::switchover::checks;
+use crate::operations::switchover::{CHECKS_TIMEOUT, SwitchoverApi, checks};
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::types::drain::SetNode;
 use crate::types::facts::{Facts, MemberFacts};
 
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The other node waits for pending checks before it responds.
+const RESPONSE_TIMEOUT: Duration = CHECKS_TIMEOUT.saturating_add(Duration::from_secs(5));
 
 impl RemovalCheck for NodeDrain {
     async fn check_removal(&self, name: &str) -> ApiResult<()> {
-        let objection =
-            if name == self.node.config.name { self.objection() } else { self.objection_of(name).await };
+        let objection = if name == self.node.config.name {
+            self.objection().await
+        } else {
+            self.objection_of(name).await
+        };
         let Some(why) = objection else { return Ok(()) };
         let remedy = "see `cygnet status`; --force removes it nevertheless, and clients are turned away";
         Err(ApiError::new(ErrorCode::Refused, format!("{name} is still needed: {why}"), remedy))
@@ -28,8 +32,8 @@ impl RemovalCheck for NodeDrain {
 
 impl NodeDrain {
     /// Why a drain of this node would be refused.
-    pub(crate) fn objection(&self) -> Option<String> {
-        own_objection(self.switchover.status.facts())
+    pub(crate) async fn objection(&self) -> Option<String> {
+        own_objection(self.switchover.facts_before_move(false, None).await)
     }
 
     async fn objection_of(&self, name: &str) -> Option<String> {

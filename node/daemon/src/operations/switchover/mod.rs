@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use cygnet_base::events::Severity;
 use cygnet_ha::vip::VipView;
-use cygnet_ha::vip::driver::MoveRequest;
+use cygnet_ha::vip::driver::{MoveReply, MoveRequest, NotMoved, VipHandle};
 use cygnet_ha::vip::ranking::MOVE_EVENT;
 use cygnet_ha::vip::ranking::fitness::Check;
 use tokio::time::{Instant, timeout_at};
@@ -179,17 +179,17 @@ impl Switchover {
         self.upgrade.check_idle()
     }
 
-    /// [`SwitchoverApi::switch_over`]. With `needs_checks`, the elections refuse a node that has a pending check.
+    /// [`SwitchoverApi::switch_over`]. With `needs_checks`, no address moves to a node that has a pending check.
     pub(crate) async fn carry_out(&self, request: SwitchOver, needs_checks: bool) -> ApiResult<SwitchedOver> {
         let _postponed = self.upgrade.postpone();
         self.test_paths().await?;
         let vips = self.node.vips.as_ref().ok_or_else(on_a_witness)?;
         let node = self.node.config.name.clone();
         let NodeReport { connections, http3, .. } = self.status.report();
-        let SwitchOver { to, vips: names, dry_run, force, author, .. } = request;
-        let request = MoveRequest { vips: names, to, dry_run, needs_checks };
+        let SwitchOver { dry_run, force, ref author, .. } = request;
         if !dry_run && !force {
-            assignment::verify_targets(&self.node, vips, &self.peers, &request).await?;
+            // A node with a pending check is verified too, because the move may wait for it.
+            assignment::verify_targets(&self.node, vips, &self.peers, &to_elections(&request, false)).await?;
         }
         if !dry_run {
             let to = request.to.as_deref().unwrap_or("the best standby");
@@ -200,7 +200,7 @@ impl Switchover {
                 format!("by {author}"),
             );
         }
-        let (reply, mut warnings) = assignment::move_and_wait_for_hooks(&self.node, vips, request).await;
+        let (reply, mut warnings) = self.move_when_checked(vips, request.clone(), needs_checks).await;
         let (mut moved, refused) = (reply.moved, reply.refused);
         for one in moved.iter_mut().filter(|one| one.breaks.is_none() && one.connections > 0) {
             one.breaks = http3::status::breaks(&http3, &one.to);
@@ -215,6 +215,44 @@ impl Switchover {
         warnings.extend(without_hook.filter_map(|one| self.probes.blocked_source(&one.vip, &one.to)));
         Ok(SwitchedOver { node, connections, moved, refused, lost: Vec::new(), warnings })
     }
+
+    /// A check can begin after the caller has looked at the facts, and the elections then turn the move down. Those
+    /// addresses wait for its result, are judged by it, and are requested again.
+    async fn move_when_checked(
+        &self,
+        vips: &VipHandle,
+        mut request: SwitchOver,
+        needs_checks: bool,
+    ) -> (MoveReply, Vec<String>) {
+        let deadline = Instant::now() + CHECKS_TIMEOUT;
+        let (mut all, mut warnings) = (MoveReply::default(), Vec::new());
+        loop {
+            let order = to_elections(&request, needs_checks);
+            let (reply, more) = assignment::move_and_wait_for_hooks(&self.node, vips, order).await;
+            warnings.extend(more);
+            all.moved.extend(reply.moved);
+            all.refused.extend(reply.refused);
+            if Instant::now() >= deadline {
+                break;
+            }
+            request.vips = all.refused.extract_if(.., |it| it.is_early).map(|it| it.vip).collect();
+            if request.vips.is_empty() {
+                break;
+            }
+            let facts = self.wait_for_checks(request.to.as_deref(), &[], deadline).await;
+            let facts = checks::narrow(facts, &request.vips);
+            if let Err(refusal) = checks::allow(&facts, &request) {
+                all.refused.extend(request.vips.into_iter().map(|vip| NotMoved::stays(vip, &refusal.error)));
+                break;
+            }
+            request = checks::with_target(&facts, request);
+        }
+        (all, warnings)
+    }
+}
+
+fn to_elections(request: &SwitchOver, needs_checks: bool) -> MoveRequest {
+    MoveRequest { vips: request.vips.clone(), to: request.to.clone(), dry_run: request.dry_run, needs_checks }
 }
 
 /// The names of each address and each node that has a pending check for it.
