@@ -134,6 +134,8 @@ excuses! {
         KnownLimit("an-all-clear-can-be-late");
     LostWhileDrained "lost-while-drained" "The node that was lost had been drained.",
         Expected("A drained node may be stopped on purpose, so that sends no alert.");
+    NamedInOutage "named-in-outage" "The alert about an outage named the node that was lost with the servers.",
+        Expected("One incident sends one alert.");
     RenewedApart "renewed-apart" "Nodes without contact each renewed.",
         Expected("Neither node can know of the other's order.");
     RenewalHindered "renewal-hindered" "Faults left no time for a renewal before the expiry.",

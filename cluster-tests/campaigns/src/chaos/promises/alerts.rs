@@ -155,13 +155,25 @@ fn alerts_follow(scene: &Scene<'_>) -> Result<()> {
         let last = messages.last();
         let is_announced = last.is_some_and(|message| message.is_alert);
         ensure!(
-            holds == is_announced || scene.excuses(may_be_late(scene, condition, &messages)),
+            holds == is_announced
+                || scene.excuses(Excuse::NamedInOutage.when(holds && is_named_in_outage(condition, &chat)))
+                || scene.excuses(may_be_late(scene, condition, &messages)),
             "{kind} {} for {name}, but the chat's last message about that is {}",
             if holds { "holds" } else { "does not hold" },
             last.map_or("missing".to_owned(), ToString::to_string)
         );
     }
     Ok(())
+}
+
+/// Whether an alert `no-server` that is still open reports the loss of this node.
+fn is_named_in_outage(condition: Condition, chat: &[Event]) -> bool {
+    let Condition::NodeLost(node) = condition else { return false };
+    let words = format!("{node} is not connected either");
+    let Some(at) = chat.iter().rposition(|it| it.kind == "no-server" && it.text.contains(&words)) else {
+        return false;
+    };
+    !chat[at..].iter().any(|it| it.kind == "no-server-cleared" && it.subject == chat[at].subject)
 }
 
 /// Why the message that is due after `messages` may not have arrived.
