@@ -78,7 +78,7 @@ impl Target {
     }
 
     /// Whether a probe that stops at `stage` says something about this node. It does not if the routes or the firewall's
-    /// rules for clients come only with the address.
+    /// rules for clients come only with the address. The output is doubted on every node, but does not depend on that.
     pub(super) fn can_test(&self, stage: Stage) -> bool {
         stage == Stage::Output || !self.doubted.contains(&stage)
     }
