@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
+use std::time::{Duration, Instant};
 
 use cygnet_netlink::sockets::stream::{self, Listening};
 
@@ -329,4 +330,31 @@ fn a_port_that_another_program_has_taken_since_the_stop_costs_only_its_own_clien
     serves(&user, "app");
     drop(taken);
     until("the port is opened", || Client::connect(second).is_ok());
+}
+
+#[test]
+fn the_sticky_clients_of_a_drained_server_do_not_hide_that_no_server_is_usable() {
+    let mut user = User::ordinary();
+    let app = server("app");
+    let (_bound, dead) = closed_port();
+    let listen = user.listen;
+    user.serve(&format!(
+        "[[service]]\nname = 'web'\nlisten = ['{listen}']\nsticky = '1h'\ncheck = {{ type = 'tcp', interval = '200ms' }}\n\
+         server = [{{ name = 'app', address = '{app}' }}, {{ name = 'dead', address = '{dead}' }}]\n"
+    ));
+    until("the client is served", || user.get().is_ok_and(|server| server == "app"));
+    let drain = user.cygnet("server drain web app --yes");
+    assert!(drain.ok(), "{drain:?}");
+    until("the status names the cause", || {
+        assert_eq!(user.get().unwrap(), "app");
+        let status = user.cygnet("status --check");
+        status.out.starts_with("DOWN") && status.out.contains("no usable server")
+    });
+    // The served clients are counted once a second.
+    let began = Instant::now();
+    while began.elapsed() < Duration::from_secs(3) {
+        assert_eq!(user.get().unwrap(), "app");
+        let status = user.cygnet("status --check");
+        assert!(status.out.starts_with("DOWN"), "{status:?}");
+    }
 }

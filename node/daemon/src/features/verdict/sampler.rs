@@ -141,8 +141,10 @@ fn read_round(
     {
         let samples = server.state.take_samples();
         samples.iter().for_each(|sample| sample.add_to(&mut round.clients));
-        is_served |=
-            position < service.regular && samples.iter().any(|it| it.result() == ClientResult::Served);
+        // A drained server still has its sticky clients. They show nothing about the checks of the others.
+        is_served |= position < service.regular
+            && samples.iter().any(|it| it.result() == ClientResult::Served)
+            && handles.health.decision(&service.name, &server.name).health != Health::Drained;
         let may_have_votes = !samples.is_empty() || !record.judge.servers().is_empty();
         if may_have_votes && position < service.regular && is_usable(handles, service, server) {
             round.servers.push(((server.name.to_string(), server.address.to_string()), samples));

@@ -12,7 +12,7 @@ const BRIDGE: Duration = Duration::from_secs(2);
 /// What the clients of one second have got.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Second {
-    /// A regular server has served one.
+    /// A regular server that is not drained has served one.
     Served,
     /// None was served, and one has got an error.
     Failed,
