@@ -36,9 +36,9 @@ impl Pacing {
         self.is_pass_due
     }
 
-    /// When the loop wakes up without an event. `timer`: the next deadline of any timer.
-    pub(super) fn wake_up(&self, timer: Time) -> Time {
-        if self.is_pass_due { self.next_pass } else { timer }
+    /// The time of the pass that was put off, if there is one. No timer runs before it.
+    pub(super) fn deferred_pass(&self) -> Option<Time> {
+        self.is_pass_due.then_some(self.next_pass)
     }
 }
 
@@ -55,9 +55,9 @@ mod tests {
         let mut pacing = Pacing::new();
         pacing.on_pass(ms(0), ms(1));
         assert!(!pacing.defers_pass(ms(2), false));
-        assert_eq!(pacing.wake_up(ms(100)), ms(100));
+        assert_eq!(pacing.deferred_pass(), None);
         assert!(pacing.defers_pass(ms(2), true));
-        assert_eq!(pacing.wake_up(ms(100)), ms(5));
+        assert_eq!(pacing.deferred_pass(), Some(ms(5)));
         assert!(!pacing.defers_pass(ms(5), true));
 
         pacing.on_pass(ms(5), ms(9000));

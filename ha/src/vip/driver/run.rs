@@ -188,10 +188,8 @@ impl Driver {
 
     /// Waits for the next event, and handles it. Breaks at the stop, and when every handle is dropped.
     async fn turn(&mut self, phase: Phase) -> ControlFlow<()> {
-        // Normally another router's advert wakes the thread earlier.
-        let next_poll = self.context.core.poll_interval().map(|interval| self.context.now() + interval);
-        let planned = next_poll.into_iter().fold(self.deadline(), Ord::min);
-        let wake_up = self.pacing.wake_up(planned).round_up(RESOLUTION);
+        let planned = self.pacing.deferred_pass().unwrap_or_else(|| self.next_wake_up());
+        let wake_up = planned.round_up(RESOLUTION);
         let is_running = phase == Phase::Running;
         tokio::select! {
             biased;
@@ -511,6 +509,13 @@ impl Driver {
     }
 
     // Timers.
+
+    /// When the loop wakes up without an event. This visits all virtual routers.
+    fn next_wake_up(&self) -> Time {
+        // Normally another router's advert wakes the thread earlier.
+        let next_poll = self.context.core.poll_interval().map(|interval| self.context.now() + interval);
+        next_poll.into_iter().fold(self.deadline(), Ord::min)
+    }
 
     /// The next deadline of any timer.
     fn deadline(&self) -> Time {
