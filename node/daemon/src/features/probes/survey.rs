@@ -205,12 +205,19 @@ impl Way {
     }
 }
 
+/// One of `own` in the family of `like`, and if possible a global one.
+fn own_address(own: &[&Address], like: IpAddr, fits: impl Fn(&Address) -> bool) -> Option<IpAddr> {
+    let usable = own.iter().filter(|entry| entry.address.is_ipv4() == like.is_ipv4() && fits(entry));
+    usable.min_by_key(|entry| !entry.global).map(|entry| entry.address)
+}
+
 impl Host<'_> {
     /// `ports` must be those of the running configuration.
     pub(super) fn survey(&self, ports: &Ports) -> (Vec<Target>, BTreeMap<Port, Way>) {
         let (mut targets, mut ways) = (Vec::new(), BTreeMap::new());
         let (mut links, mut addresses, mut interfaces) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         let cluster = &self.running.cluster;
+        let own_addresses = self.own_addresses();
         for (&port, &(vip, service)) in &ports.all {
             let (Some(vip), Some(service)) = (cluster.vips.get(vip), cluster.services.get(service)) else {
                 continue;
@@ -221,7 +228,7 @@ impl Host<'_> {
                 last_port: ports.ranges.get(&port).map(|range| range.last_port()),
                 ..Target::new(port)
             };
-            match self.examine(&mut target, vip, service) {
+            match self.examine(&mut target, vip, service, &own_addresses) {
                 Ok(way) => {
                     let is_relayed = target.is_spread && !matches!(target.access, Access::None(_));
                     target.walks =
@@ -242,7 +249,13 @@ impl Host<'_> {
     }
 
     /// Fills in this node's part in the port.
-    fn examine(&self, target: &mut Target, vip: &Vip, service: &Service) -> Result<Way, &'static str> {
+    fn examine(
+        &self,
+        target: &mut Target,
+        vip: &Vip,
+        service: &Service,
+        own_addresses: &[&Address],
+    ) -> Result<Way, &'static str> {
         let address = target.port.address.ip();
         let view =
             self.views.iter().find(|view| view.name == vip.name).ok_or("its election has not begun")?;
@@ -268,7 +281,7 @@ impl Host<'_> {
             _ => Hops::None,
         };
 
-        let own = self.own_address(address, |entry| entry.interface == link.index);
+        let own = own_address(own_addresses, address, |entry| entry.interface == link.index);
         let is_local = self.network.addresses.iter().any(|entry| entry.address == address);
         target.keeps_address = is_local && !target.serves;
         let route_as = if is_forwarded {
@@ -277,7 +290,7 @@ impl Host<'_> {
             // A former holder may route the address's responses into the tunnel, so that a strict rp_filter drops
             // packets to it on the link. That ends before the node gets new clients.
             let local = is_local.then_some(address);
-            let other = own.or_else(|| self.own_address(address, |it| it.global));
+            let other = own.or_else(|| own_address(own_addresses, address, |it| it.global));
             let local = if target.keeps_address { other.or(local) } else { local.or(other) };
             local
                 .map(|it| SocketAddr::new(it, target.port.address.port()))
@@ -346,16 +359,12 @@ impl Host<'_> {
             .extend(doubts.into_iter().filter(|(applies, _)| *applies).flat_map(|(_, stages)| stages));
     }
 
-    /// An address of this node in the family of `like`, global if possible.
-    fn own_address(&self, like: IpAddr, fits: impl Fn(&Address) -> bool) -> Option<IpAddr> {
-        let is_virtual = |address| self.running.cluster.vips.iter().any(|vip| vip.has_address(address));
-        let usable = self.network.addresses.iter().filter(|entry| {
-            entry.address.is_ipv4() == like.is_ipv4()
-                && !entry.tentative
-                && fits(entry)
-                && !is_virtual(entry.address)
-        });
-        usable.min_by_key(|entry| !entry.global).map(|entry| entry.address)
+    /// The usable addresses of this host that are not virtual.
+    fn own_addresses(&self) -> Vec<&Address> {
+        let virtual_addresses: BTreeSet<IpAddr> =
+            self.running.cluster.vips.iter().flat_map(Vip::all_addresses).collect();
+        let is_own = |entry: &&Address| !entry.tentative && !virtual_addresses.contains(&entry.address);
+        self.network.addresses.iter().filter(is_own).collect()
     }
 
     /// A server that this node has a route to.
