@@ -97,7 +97,7 @@ fn unapplied(file: &FileFacts, running: u64) -> Option<Reason> {
         (false, true) => "were edited and not applied",
     };
     let paths = if edited_shared.is_empty() { path.clone() } else { listed(edited_shared) };
-    edited.then(|| note(format!("{paths} {what}"), apply))
+    edited.then(|| note(format!("{paths} {what}"), format!("undo the edit, or apply it: {apply}")))
 }
 
 /// Quotes a path for a shell, if it needs that.
