@@ -60,9 +60,15 @@ fn open_in<T: Send + 'static>(
 fn both_ends(service: IpAddr, listener: &TcpListener) -> Result<[TcpStream; 2]> {
     let mut client = open_in(CLIENT, move || TcpStream::connect((service, LOGGED)))?;
     client.write_all(&[0; 1000])?;
-    let mut server = listener.accept()?.0;
-    server.read_exact(&mut [0; 1000])?;
-    Ok([client, server])
+    loop {
+        let mut server = listener.accept()?.0;
+        match server.read_exact(&mut [0; 1000]) {
+            Ok(()) => return Ok([client, server]),
+            // A node that waits for a CPU resets its connect test only after the kernel has completed the handshake.
+            Err(error) if error.kind() == ErrorKind::ConnectionReset && client.take_error()?.is_none() => {}
+            Err(error) => return Err(error).context("the first bytes at the server"),
+        }
+    }
 }
 
 /// The number that a node shows for the connection of a client.

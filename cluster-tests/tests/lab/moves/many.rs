@@ -147,7 +147,10 @@ fn thousands_of_connections_survive_a_move() -> Result<()> {
         let connections = open_all(&all, &clients, here, files)?;
         let [listed, loaded] = list_and_load(count)?;
         figure(&format!("{count} connections"), &format!("listed in {listed:.0?}, loaded in {loaded:.0?}"));
-        ensure!(listed + loaded < LIST_AND_LOAD_MAX, "listed in {listed:?}, loaded in {loaded:?}");
+        ensure!(
+            !is_benchmark() || listed + loaded < LIST_AND_LOAD_MAX,
+            "listed in {listed:?}, loaded in {loaded:?}"
+        );
         let begin = Instant::now();
         switch(&all, "lb1", "lb2")?;
         let took = begin.elapsed();

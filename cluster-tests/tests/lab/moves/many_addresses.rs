@@ -129,7 +129,7 @@ fn switch_over_drain_and_stop(vips: &str, addresses: &[IpAddr], what: &str) -> R
 
 #[test]
 fn a_vip_with_700_addresses_is_switched_over_drained_and_stopped() -> Result<()> {
-    enter::lab(|| {
+    enter::alone(|| {
         let addresses = addresses(700);
         let (advertised, unadvertised) = addresses.split_at(200);
         let vip = format!(
@@ -143,7 +143,7 @@ fn a_vip_with_700_addresses_is_switched_over_drained_and_stopped() -> Result<()>
 
 #[test]
 fn a_node_with_250_vips_is_switched_over_drained_and_stopped() -> Result<()> {
-    enter::lab(|| {
+    enter::alone(|| {
         let addresses = addresses(250);
         let table = |(id, address)| format!("[[vip]]\nname = 'vip{id}'\nid = {id}\naddress = '{address}'\n");
         let vips: String = (1..).zip(&addresses).map(table).collect();

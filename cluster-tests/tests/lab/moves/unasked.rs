@@ -26,8 +26,8 @@ type Act = fn(&mut Option<Keepalived>) -> Result<()>;
 /// nothing.
 const STEPS: [(&str, Act, &str); 4] = [
     ("lb1 preempts", |lb1| start("lb1", 150).map(|started| *lb1 = Some(started)), "lb1"),
-    ("the priority of lb1 falls", |lb1| with(lb1)?.reconfigure(&Settings::new(50)), "lb2"),
-    ("the priority of lb1 rises", |lb1| with(lb1)?.reconfigure(&Settings::new(150)), "lb1"),
+    ("the priority of lb1 falls", |lb1| with(lb1)?.reconfigure(&keepalived(50)), "lb2"),
+    ("the priority of lb1 rises", |lb1| with(lb1)?.reconfigure(&keepalived(150)), "lb1"),
     ("keepalived stops on lb1", |lb1| with(lb1)?.stop(), "lb2"),
 ];
 
@@ -35,17 +35,20 @@ fn with(keepalived: &mut Option<Keepalived>) -> Result<&mut Keepalived> {
     keepalived.as_mut().context("it was started in the first step")
 }
 
+/// At an interval of 100 ms, keepalived itself moves the address to and fro on a busy machine.
+fn keepalived(priority: u8) -> Settings {
+    Settings {
+        interval: Duration::from_millis(ClusterSettings::default().interval_ms),
+        ..Settings::new(priority)
+    }
+}
+
 fn start(node: &str, priority: u8) -> Result<Keepalived> {
-    Keepalived::start(node, &Settings::new(priority))
+    Keepalived::start(node, &keepalived(priority))
 }
 
 fn watching() -> Result<CygnetPair> {
-    CygnetPair::start(&ClusterSettings {
-        mode: "watch",
-        interval_ms: 100,
-        more: secure()?,
-        ..ClusterSettings::default()
-    })
+    CygnetPair::start(&ClusterSettings { mode: "watch", more: secure()?, ..ClusterSettings::default() })
 }
 
 /// Sessions that the present holder accepts, half of them over TLS.

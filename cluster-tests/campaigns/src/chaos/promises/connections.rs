@@ -38,6 +38,8 @@ pub(super) const STOP_ENDS: Promise = Promise {
 
 #[derive(Debug, Deserialize)]
 struct Row {
+    #[expect(dead_code, reason = "it is for the message of a failure")]
+    node: Option<String>,
     client: SocketAddr,
     service: String,
     server: Option<String>,
@@ -105,7 +107,10 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
             // A frozen server does not close its side, so the connection lasts although its client has left.
             let is_seen = servers::established(session.machine)?.contains(&session.at_server())
                 || servers::half_closed(session.machine)?.contains(&session.at_server());
-            ensure!(is_seen, "{node} lists {session}, which both its client and its server have closed");
+            ensure!(
+                is_seen,
+                "{node} lists {session}, which both its client and its server have closed: {rows:?}"
+            );
         }
     }
     Ok(())
