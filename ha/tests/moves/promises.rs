@@ -44,7 +44,7 @@ impl Promises {
 
     pub(crate) fn on_reply(&mut self, reply: &MoveReply, clients: &Clients) -> Result<(), Broken> {
         let Some(moved) = reply.moved.first() else {
-            self.told = Some(if reply.refused[0].unknown { Told::Unknown } else { Told::Stays });
+            self.told = Some(if reply.refused[0].is_unknown() { Told::Unknown } else { Told::Stays });
             return Ok(());
         };
         self.told = Some(Told::Moved);

@@ -46,8 +46,8 @@ pub use super::moves::RemainingConnections;
 pub use super::router::{Sent, VirtualRouter, WireState};
 pub use super::shared::{
     FlowCounts, Input, InterfaceState, Listed, MoveReply, MoveRequest, MoveRules, Moved, Neighbour,
-    NewConnections, NotMoved, Order, OwnFlows, Readiness, RouterId, RuleChange, RulesUpdate, SavedMove,
-    UdpTraffic, extra_move_time,
+    NewConnections, NotMoved, NotMovedCause, Order, OwnFlows, Readiness, RouterId, RuleChange, RulesUpdate,
+    SavedMove, UdpTraffic, extra_move_time,
 };
 use groups::SyncGroups;
 use planned_move::Planner;

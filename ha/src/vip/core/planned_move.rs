@@ -158,9 +158,7 @@ impl Planner<'_> {
             }
             MoveStage::Taken => NotMoved::stays(vip, format!("it has come back from {to} at once")),
             MoveStage::Unknown(why) => NotMoved::unknown(vip, why),
-            MoveStage::Preparing(_) | MoveStage::Refused(_) if !is_here => {
-                NotMoved { unknown: true, ..NotMoved::not_held(vip) }
-            }
+            MoveStage::Preparing(_) | MoveStage::Refused(_) if !is_here => NotMoved::left_meanwhile(vip),
             MoveStage::Preparing(_) => {
                 NotMoved::stays(vip, format!("{to} did not take it within {} ms", timeout.as_millis()))
             }

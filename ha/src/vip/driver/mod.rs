@@ -71,5 +71,6 @@ pub use peer_link::SendMessage;
 pub use support::supported;
 
 pub use super::core::{
-    MoveReply, MoveRequest, Moved, NotMoved, RemainingConnections, SavedMove, UdpTraffic, extra_move_time,
+    MoveReply, MoveRequest, Moved, NotMoved, NotMovedCause, RemainingConnections, SavedMove, UdpTraffic,
+    extra_move_time,
 };

@@ -19,7 +19,7 @@ pub use order::Order;
 pub(crate) use planned_moves::{
     AfterCount, ConnectionFate, MoveStage, OpenRequest, PlannedMove, RequestKind, TAKEOVER_TIME,
 };
-pub use planned_moves::{FlowCounts, MoveReply, MoveRequest, Moved, NotMoved};
+pub use planned_moves::{FlowCounts, MoveReply, MoveRequest, Moved, NotMoved, NotMovedCause};
 pub use rules::{MoveRules, Neighbour, NewConnections, OwnFlows, RuleChange, RulesUpdate};
 pub use saved_move::SavedMove;
 pub(crate) use saved_move::{MoveEnd, SavedSide};

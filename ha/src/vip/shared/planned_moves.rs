@@ -105,41 +105,69 @@ pub struct NotMoved {
     pub vip: String,
     /// Why the address has not moved.
     pub why: String,
-    /// The address may have left this node all the same.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub unknown: bool,
-    /// The address was not on this node any more, so nothing is left to move.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_not_held: bool,
+    /// The kind of that reason.
+    #[serde(default)]
+    pub cause: NotMovedCause,
+}
+
+/// Why an address has not moved, for those who act on it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum NotMovedCause {
+    /// The address stays where it is.
+    #[default]
+    Refused,
     /// The new holder has a pending check, so the request may succeed when that has ended.
-    #[serde(skip)]
-    pub is_early: bool,
+    PendingCheck,
+    /// The address had left the node before its move could begin.
+    NotHeld,
+    /// The address has left the node in another way while its move was prepared.
+    LeftMeanwhile,
+    /// The address may have left the node all the same.
+    Unknown,
 }
 
 impl NotMoved {
     /// An address that stays where it is.
     #[must_use]
     pub fn stays(vip: impl Into<String>, why: impl Into<String>) -> Self {
-        Self { vip: vip.into(), why: why.into(), unknown: false, is_not_held: false, is_early: false }
+        Self { vip: vip.into(), why: why.into(), cause: NotMovedCause::Refused }
     }
 
     /// An address whose move has no known result.
     #[must_use]
     pub fn unknown(vip: impl Into<String>, why: impl Into<String>) -> Self {
-        Self { unknown: true, ..Self::stays(vip, why) }
+        Self { cause: NotMovedCause::Unknown, ..Self::stays(vip, why) }
     }
 
     /// An address that stays, because the node `to` has a pending check.
     #[must_use]
     pub fn early(vip: impl Into<String>, to: &str) -> Self {
         let why = format!("{to} has not passed all its checks yet; `cygnet why` names the check");
-        Self { is_early: true, ..Self::stays(vip, why) }
+        Self { cause: NotMovedCause::PendingCheck, ..Self::stays(vip, why) }
     }
 
     /// An address that had left the node before its move could begin.
     #[must_use]
     pub fn not_held(vip: impl Into<String>) -> Self {
-        Self { is_not_held: true, ..Self::stays(vip, NOT_HELD) }
+        Self { cause: NotMovedCause::NotHeld, ..Self::stays(vip, NOT_HELD) }
+    }
+
+    /// An address that has left the node in another way while its move was prepared.
+    pub(crate) fn left_meanwhile(vip: impl Into<String>) -> Self {
+        Self { cause: NotMovedCause::LeftMeanwhile, ..Self::stays(vip, NOT_HELD) }
+    }
+
+    /// Whether the request has left it open where the address is now.
+    #[must_use]
+    pub fn is_unknown(&self) -> bool {
+        matches!(self.cause, NotMovedCause::LeftMeanwhile | NotMovedCause::Unknown)
+    }
+
+    /// Whether the address is not on this node any more, so that nothing is left to move.
+    #[must_use]
+    pub fn is_gone(&self) -> bool {
+        matches!(self.cause, NotMovedCause::NotHeld | NotMovedCause::LeftMeanwhile)
     }
 }
 

@@ -193,7 +193,7 @@ pub(super) fn run(args: &SwitchoverArgs, session: &mut Session<'_>) -> CommandRe
     let moves_any = planned.iter().any(|result| !result.moved.is_empty());
     let exit = |results: &[SwitchedOver]| {
         let refused: Vec<&NotMoved> = results.iter().flat_map(|result| &result.refused).collect();
-        if refused.iter().any(|kept| kept.unknown) {
+        if refused.iter().any(|kept| kept.is_unknown()) {
             Exit::TimedOut
         } else if refused.is_empty() && plan.unheld.is_empty() {
             Exit::Ok
@@ -361,7 +361,7 @@ fn table(results: &[SwitchedOver], unheld: &[String], dry: bool) -> Table {
             row([&one.vip, node, &one.to, &took, &connection_effect(one, node, dry)]);
         }
         for kept in refused {
-            let result = if kept.unknown { "unknown, see `cygnet status`" } else { "stays" };
+            let result = if kept.is_unknown() { "unknown, see `cygnet status`" } else { "stays" };
             row([&kept.vip, node, "-", "-", &format!("{result}: {}", kept.why)]);
         }
     }

@@ -82,7 +82,10 @@ impl PeerRequests {
             PeerRequest::SendProbes(request) => Ok(PeerResponse::ProbesSent(servers.probes.send(&request))),
             PeerRequest::SwitchOver(request) => {
                 // A drill must get its addresses back.
-                switchover.carry_out(request, false).await.map(PeerResponse::SwitchedOver)
+                switchover
+                    .carry_out(request, switchover::PendingChecks::Ignore)
+                    .await
+                    .map(PeerResponse::SwitchedOver)
             }
             PeerRequest::RelayedSwitchOver(relayed) => {
                 Ok(PeerResponse::RelayedSwitchOver(switchover::relay::serve(&**switchover, relayed).await))

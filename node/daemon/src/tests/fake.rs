@@ -359,11 +359,11 @@ fn set_admin(server: &mut ServerView, admin: Admin) {
 }
 
 impl SwitchoverApi for FakeNode {
-    async fn facts_before_move(&self, _: bool, _: Option<&str>) -> Facts {
+    async fn facts_before_move(&self, _: bool, _: Option<&str>, _: tokio::time::Instant) -> Facts {
         self.facts()
     }
 
-    async fn switch_over(&self, request: SwitchOver) -> ApiResult<SwitchedOver> {
+    async fn switch_over(&self, request: SwitchOver, _: tokio::time::Instant) -> ApiResult<SwitchedOver> {
         let world = self.world();
         world.refuse()?;
         let to = request.to.unwrap_or_else(|| "lb2".to_owned());

@@ -1,6 +1,7 @@
 //! The consequences of draining this node. Pure.
 
 use cygnet_base::vip::Mode;
+use cygnet_ha::vip::driver::NotMoved;
 use cygnet_ha::vip::{Role, Shortfall, VipView};
 
 use crate::base::api::types::{Admin, ApiError, ErrorCode};
@@ -126,13 +127,13 @@ pub(crate) fn planned_move(set: &NodeSet, change: &SetNode) -> Option<SwitchOver
 /// Connections would break, and `force` is not set. [`ErrorCode::TimedOut`] if an address may have moved all the same.
 pub(crate) fn record_move(set: &mut NodeSet, mut done: SwitchedOver, force: bool) -> Result<(), ApiError> {
     // An address can leave while the drain is prepared. The drain then has nothing to hand over.
-    done.refused.retain(|kept| !kept.is_not_held);
+    done.refused.retain(|kept| !kept.is_gone());
     if !done.refused.is_empty() && !force {
         let stays = done.refused.iter().map(|kept| format!("{}: {}", kept.vip, kept.why));
         let stays: Vec<String> = stays.collect();
         let error = format!("{} cannot hand over {}", set.node, stays.join(", "));
         let remedy = "try again; --force drains nevertheless, and the connections break";
-        let is_unknown = done.refused.iter().any(|kept| kept.unknown);
+        let is_unknown = done.refused.iter().any(NotMoved::is_unknown);
         return Err(ApiError::new(
             if is_unknown { ErrorCode::TimedOut } else { ErrorCode::Refused },
             error,

@@ -20,7 +20,7 @@ use crate::features::connections::OpenConnections;
 use crate::features::node_mode::file::{DrainFile, Drained};
 use crate::features::node_mode::watching;
 use crate::features::verdict::tester;
-use crate::operations::switchover::{Switchover, SwitchoverApi, checks};
+use crate::operations::switchover::{Switchover, SwitchoverApi, checks, checks_deadline};
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::{NodeContext, Traffic};
 use crate::shared::tasks::Tasks;
@@ -43,10 +43,11 @@ pub(crate) struct NodeDrain {
 /// # Errors
 /// An address would have no holder, or clients would suffer, and `force` is not set.
 pub async fn prepare(switchover: &impl SwitchoverApi, change: &SetNode) -> ApiResult<NodeSet> {
-    let facts = checks::narrow(switchover.facts_before_move(change.force, None).await, &[]);
+    let deadline = checks_deadline();
+    let facts = checks::narrow(switchover.facts_before_move(change.force, None, deadline).await, &[]);
     let mut outcome = consequences::consequences(&facts, change)?;
     if let Some(request) = consequences::planned_move(&outcome, change) {
-        let moved = switchover.switch_over(checks::with_target(&facts, request)).await?;
+        let moved = switchover.switch_over(checks::with_target(&facts, request), deadline).await?;
         consequences::record_move(&mut outcome, moved, change.force)?;
         outcome.warnings.extend(checks::warnings(&facts, &outcome.moved, false));
     }

@@ -9,7 +9,7 @@ use super::consequences::consequences;
 use crate::base::api::ApiResult;
 use crate::base::api::types::{Admin, ApiError, ErrorCode};
 use crate::features::cluster::routes::RemovalCheck;
-use crate::operations::switchover::{CHECKS_TIMEOUT, SwitchoverApi, checks};
+use crate::operations::switchover::{CHECKS_TIMEOUT, SwitchoverApi, checks, checks_deadline};
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
 use crate::types::drain::SetNode;
 use crate::types::facts::{Facts, MemberFacts};
@@ -33,7 +33,7 @@ impl RemovalCheck for NodeDrain {
 impl NodeDrain {
     /// Why a drain of this node would be refused.
     pub(crate) async fn objection(&self) -> Option<String> {
-        own_objection(self.switchover.facts_before_move(false, None).await)
+        own_objection(self.switchover.facts_before_move(false, None, checks_deadline()).await)
     }
 
     async fn objection_of(&self, name: &str) -> Option<String> {

@@ -30,7 +30,9 @@ use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::features::probes::status::{does_worse, dropped_probes, is_proof_older, is_testing, unverified};
 use crate::features::verdict::exchange;
-use crate::operations::switchover::{CHECKS_TIMEOUT, Switchover, SwitchoverApi as _, assignment, checks};
+use crate::operations::switchover::{
+    PendingChecks, Switchover, SwitchoverApi as _, assignment, checks, checks_deadline,
+};
 use crate::operations::upgrade::UpgradeState;
 use crate::shared::context::NodeContext;
 use crate::shared::peer::message::{PeerRequest, PeerResponse};
@@ -190,7 +192,7 @@ async fn plan_drill(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> 
     };
     let refused = |error: String, remedy: &str| ApiError::new(ErrorCode::Refused, error, remedy);
     // A test that has just begun to fail is waited for below, which finds its cause.
-    let planned = drills.switchover.carry_out(dry_run_to(order.to.clone()), false).await?;
+    let planned = drills.switchover.carry_out(dry_run_to(order.to.clone()), PendingChecks::Ignore).await?;
     if let Some(kept) = planned.refused.first() {
         let error = format!("{} cannot move, and nothing has: {}", kept.vip, kept.why);
         return Err(refused(error, "leave it out with --vip, or see `cygnet status`"));
@@ -360,10 +362,10 @@ impl DrillRun {
 
     async fn move_away(&self) -> Vec<DrillMove> {
         // The drill was judged seconds ago, and the other node may have begun a check since.
-        let deadline = Instant::now() + CHECKS_TIMEOUT;
+        let deadline = checks_deadline();
         self.drills.switchover.wait_for_checks(Some(&self.other.1), &[], deadline).await;
         let order = self.move_request(&self.other.1, self.vips.clone());
-        match self.drills.switchover.switch_over(order).await {
+        match self.drills.switchover.switch_over(order, deadline).await {
             Ok(done) => self.record_moves(Leg::There, done),
             Err(error) => self.records_for(Leg::There, &self.vips, Some(&error.to_string())),
         }

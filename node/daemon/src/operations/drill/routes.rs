@@ -12,7 +12,7 @@ use crate::base::api::handler::detached;
 use crate::base::api::types::{ApiError, ErrorCode};
 use crate::base::api::{ApiResult, AuditEntry, Body, Command, command};
 use crate::operations::switchover::routes::move_options;
-use crate::operations::switchover::{SwitchoverApi, checks};
+use crate::operations::switchover::{SwitchoverApi, checks, checks_deadline};
 use crate::types::drill::Drill;
 use crate::types::switchover::SwitchOver;
 
@@ -37,7 +37,7 @@ async fn drill(State(drills): State<Arc<Drills>>, request: Body<Drill>) -> Respo
 pub async fn with_target(switchover: &impl SwitchoverApi, request: Drill) -> ApiResult<Drill> {
     let Drill { to, vips, dry_run, author } = request.clone();
     let there = SwitchOver { from: None, to, vips, force: false, dry_run, author };
-    let facts = switchover.facts_before_move(there.force, there.to.as_deref()).await;
+    let facts = switchover.facts_before_move(there.force, there.to.as_deref(), checks_deadline()).await;
     checks::allow(&facts, &there).map_err(|error| match error.code {
         ErrorCode::Refused => ApiError { remedy: "see `cygnet status`".to_owned(), ..error },
         _ => error,

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use cygnet_base::events::Severity;
 use cygnet_ha::vip::VipView;
-use cygnet_ha::vip::driver::{MoveReply, MoveRequest, NotMoved, VipHandle};
+use cygnet_ha::vip::driver::{MoveReply, MoveRequest, NotMoved, NotMovedCause, VipHandle};
 use cygnet_ha::vip::ranking::MOVE_EVENT;
 use cygnet_ha::vip::ranking::fitness::Check;
 use tokio::time::{Instant, timeout_at};
@@ -39,16 +39,38 @@ pub(crate) const CHECKS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it waits for the report with their results.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// When a command that begins now stops waiting for pending checks. All its waits share this one deadline.
+pub(crate) fn checks_deadline() -> Instant {
+    Instant::now() + CHECKS_TIMEOUT
+}
+
+/// What a move does while the new holder has a pending check.
+#[derive(Clone, Copy)]
+pub(crate) enum PendingChecks {
+    Ignore,
+    /// Waits for the result until then, and otherwise leaves the address where it is.
+    AwaitUntil(Instant),
+}
+
 /// The operations behind the routes that move addresses. The tests of the commands use a fake.
 pub trait SwitchoverApi: Send + Sync + 'static {
     /// The status data for deciding on a move, collected once the other nodes have tested the sites, and have this node's latest connections.
-    /// It also waits for the pending checks of the node `to`, or until any node has none.
+    /// It also waits for the pending checks of the node `to`, or until any node has none, but not beyond `deadline`.
     /// With `force`, no test could stop the move, so none delays it.
-    fn facts_before_move(&self, force: bool, to: Option<&str>) -> impl Future<Output = Facts> + Send;
+    fn facts_before_move(
+        &self,
+        force: bool,
+        to: Option<&str>,
+        deadline: Instant,
+    ) -> impl Future<Output = Facts> + Send;
 
     /// Moves addresses to another node, and waits until that is done or has failed, including their hooks. The
-    /// caller has checked that the other node would not serve worse.
-    fn switch_over(&self, request: SwitchOver) -> impl Future<Output = ApiResult<SwitchedOver>> + Send;
+    /// caller has checked that the other node would not serve worse. A check that has begun since is awaited until `deadline`.
+    fn switch_over(
+        &self,
+        request: SwitchOver,
+        deadline: Instant,
+    ) -> impl Future<Output = ApiResult<SwitchedOver>> + Send;
 
     /// Has the node in `request.from` check and carry out the request. `None`: that is this node, or none is named.
     fn relay(&self, request: &SwitchOver) -> impl Future<Output = Option<ApiResult<SwitchedOver>>> + Send;
@@ -56,11 +78,12 @@ pub trait SwitchoverApi: Send + Sync + 'static {
 
 /// Moves addresses of this node, unless their new holder would serve worse.
 async fn check_and_move(api: &impl SwitchoverApi, request: SwitchOver) -> ApiResult<SwitchedOver> {
-    let facts =
-        checks::narrow(api.facts_before_move(request.force, request.to.as_deref()).await, &request.vips);
+    let deadline = checks_deadline();
+    let facts = api.facts_before_move(request.force, request.to.as_deref(), deadline).await;
+    let facts = checks::narrow(facts, &request.vips);
     checks::allow(&facts, &request)?;
     let is_dry_run = request.dry_run;
-    let mut done = api.switch_over(checks::with_target(&facts, request)).await?;
+    let mut done = api.switch_over(checks::with_target(&facts, request), deadline).await?;
     done.lost = done.moved.iter().flat_map(|one| checks::lost(&facts, Some(&one.to))).collect();
     done.lost.sort();
     done.lost.dedup();
@@ -82,20 +105,19 @@ pub(crate) struct Switchover {
 }
 
 impl SwitchoverApi for Switchover {
-    async fn facts_before_move(&self, force: bool, to: Option<&str>) -> Facts {
+    async fn facts_before_move(&self, force: bool, to: Option<&str>, deadline: Instant) -> Facts {
         if force || !self.node.vip_views().iter().any(VipView::gets_clients) {
             self.forward.wait_for_connection_sync().await;
             return self.status.facts();
         }
-        let deadline = Instant::now() + CHECKS_TIMEOUT;
         // A standby has no clients that would make it test its sites.
         let failing = tester::failing_elsewhere(&self.verdicts, &self.peers).await;
         self.wait_for_checks(to, &failing, deadline).await
     }
 
-    async fn switch_over(&self, request: SwitchOver) -> ApiResult<SwitchedOver> {
-        let needs_checks = !request.force;
-        self.carry_out(request, needs_checks).await
+    async fn switch_over(&self, request: SwitchOver, deadline: Instant) -> ApiResult<SwitchedOver> {
+        let pending = if request.force { PendingChecks::Ignore } else { PendingChecks::AwaitUntil(deadline) };
+        self.carry_out(request, pending).await
     }
 
     async fn relay(&self, request: &SwitchOver) -> Option<ApiResult<SwitchedOver>> {
@@ -179,18 +201,19 @@ impl Switchover {
         self.upgrade.check_idle()
     }
 
-    /// [`SwitchoverApi::switch_over`]. With `needs_checks`, no address moves to a node that has a pending check.
-    pub(crate) async fn carry_out(&self, request: SwitchOver, needs_checks: bool) -> ApiResult<SwitchedOver> {
+    /// [`SwitchoverApi::switch_over`], with a choice about pending checks.
+    pub(crate) async fn carry_out(
+        &self,
+        request: SwitchOver,
+        pending: PendingChecks,
+    ) -> ApiResult<SwitchedOver> {
         let _postponed = self.upgrade.postpone();
         self.test_paths().await?;
         let vips = self.node.vips.as_ref().ok_or_else(on_a_witness)?;
         let node = self.node.config.name.clone();
         let NodeReport { connections, http3, .. } = self.status.report();
-        let SwitchOver { dry_run, force, ref author, .. } = request;
-        if !dry_run && !force {
-            // A node with a pending check is verified too, because the move may wait for it.
-            assignment::verify_targets(&self.node, vips, &self.peers, &to_elections(&request, false)).await?;
-        }
+        let SwitchOver { dry_run, ref author, .. } = request;
+        self.verify_targets(vips, &request).await?;
         if !dry_run {
             let to = request.to.as_deref().unwrap_or("the best standby");
             self.node.events.record(
@@ -200,7 +223,7 @@ impl Switchover {
                 format!("by {author}"),
             );
         }
-        let (reply, mut warnings) = self.move_when_checked(vips, request.clone(), needs_checks).await;
+        let (reply, mut warnings) = self.move_when_checked(vips, request.clone(), pending).await;
         let (mut moved, refused) = (reply.moved, reply.refused);
         for one in moved.iter_mut().filter(|one| one.breaks.is_none() && one.connections > 0) {
             one.breaks = http3::status::breaks(&http3, &one.to);
@@ -216,43 +239,74 @@ impl Switchover {
         Ok(SwitchedOver { node, connections, moved, refused, lost: Vec::new(), warnings })
     }
 
+    async fn verify_targets(&self, vips: &VipHandle, request: &SwitchOver) -> ApiResult<()> {
+        if request.dry_run || request.force {
+            return Ok(());
+        }
+        // A node with a pending check is verified too, because the move may wait for it.
+        let order = to_elections(request, PendingChecks::Ignore);
+        assignment::verify_targets(&self.node, vips, &self.peers, &order).await
+    }
+
     /// A check can begin after the caller has looked at the facts, and the elections then turn the move down. Those
     /// addresses wait for its result, are judged by it, and are requested again.
     async fn move_when_checked(
         &self,
         vips: &VipHandle,
         mut request: SwitchOver,
-        needs_checks: bool,
+        pending: PendingChecks,
     ) -> (MoveReply, Vec<String>) {
-        let deadline = Instant::now() + CHECKS_TIMEOUT;
-        let (mut all, mut warnings) = (MoveReply::default(), Vec::new());
+        let mut all = MoveReply::default();
+        let mut warnings = Vec::new();
         loop {
-            let order = to_elections(&request, needs_checks);
+            let order = to_elections(&request, pending);
             let (reply, more) = assignment::move_and_wait_for_hooks(&self.node, vips, order).await;
             warnings.extend(more);
             all.moved.extend(reply.moved);
             all.refused.extend(reply.refused);
-            if Instant::now() >= deadline {
+            let deadline = match pending {
+                PendingChecks::AwaitUntil(deadline) if Instant::now() < deadline => deadline,
+                PendingChecks::AwaitUntil(_) | PendingChecks::Ignore => break,
+            };
+            let early = all.refused.extract_if(.., |it| it.cause == NotMovedCause::PendingCheck);
+            let names: Vec<String> = early.map(|it| it.vip).collect();
+            if names.is_empty() {
                 break;
             }
-            request.vips = all.refused.extract_if(.., |it| it.is_early).map(|it| it.vip).collect();
-            if request.vips.is_empty() {
-                break;
+            match self.judge_again(vips, SwitchOver { vips: names.clone(), ..request }, deadline).await {
+                Ok(again) => request = again,
+                Err(refusal) => {
+                    all.refused.extend(names.into_iter().map(|vip| NotMoved::stays(vip, &refusal.error)));
+                    break;
+                }
             }
-            let facts = self.wait_for_checks(request.to.as_deref(), &[], deadline).await;
-            let facts = checks::narrow(facts, &request.vips);
-            if let Err(refusal) = checks::allow(&facts, &request) {
-                all.refused.extend(request.vips.into_iter().map(|vip| NotMoved::stays(vip, &refusal.error)));
-                break;
-            }
-            request = checks::with_target(&facts, request);
         }
         (all, warnings)
     }
+
+    /// The request for the next attempt. The result of the check may have made another node the target.
+    async fn judge_again(
+        &self,
+        vips: &VipHandle,
+        request: SwitchOver,
+        deadline: Instant,
+    ) -> ApiResult<SwitchOver> {
+        let facts = self.wait_for_checks(request.to.as_deref(), &[], deadline).await;
+        let facts = checks::narrow(facts, &request.vips);
+        checks::allow(&facts, &request)?;
+        let request = checks::with_target(&facts, request);
+        self.verify_targets(vips, &request).await?;
+        Ok(request)
+    }
 }
 
-fn to_elections(request: &SwitchOver, needs_checks: bool) -> MoveRequest {
-    MoveRequest { vips: request.vips.clone(), to: request.to.clone(), dry_run: request.dry_run, needs_checks }
+fn to_elections(request: &SwitchOver, pending: PendingChecks) -> MoveRequest {
+    MoveRequest {
+        vips: request.vips.clone(),
+        to: request.to.clone(),
+        dry_run: request.dry_run,
+        needs_checks: matches!(pending, PendingChecks::AwaitUntil(_)),
+    }
 }
 
 /// The names of each address and each node that has a pending check for it.
