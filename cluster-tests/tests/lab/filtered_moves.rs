@@ -87,6 +87,23 @@ fn a_former_holder_whose_responses_take_the_tunnel_stays_ready() -> Result<()> {
 }
 
 #[test]
+fn a_closed_port_is_found_on_a_former_holder_that_gets_its_connections_through_the_tunnel() -> Result<()> {
+    enter::lab(|| {
+        let all = behind_anti_spoofing(&ClusterSettings::default())?;
+        let mut session = Session::open()?;
+        all.node("lb1")?.json(&["switchover", "--yes"])?;
+        session.goes_on()?;
+        firewall("lb1", "input", "tcp dport 80 tcp flags syn drop")?;
+        let (lb2, cause) = (all.node("lb2")?, "lb1 drops TCP to 192.0.2.100:80 in its firewall (input)");
+        wait_for(lb2, &["DEGRADED ", cause])?;
+        is_refused(lb2, &["switchover", "--yes"], cause)?;
+        firewall("lb1", "input", "accept")?;
+        wait_for(lb2, &["OK "])?;
+        session.goes_on()
+    })
+}
+
+#[test]
 fn a_switchover_that_finds_a_new_filter_waits_for_the_tunnel() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;

@@ -32,7 +32,7 @@ pub const IDS: u16 = 512;
 const ID_SHIFT: u32 = 7;
 
 /// The rules of `spread` leave a packet with this TTL where it is.
-const TTL: u8 = 20;
+pub(super) const TTL: u8 = 20;
 
 /// What the receiver does with a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use super::packet::{BEACON_TOKEN, KIND_AT, PORT_AT, SOURCE_PORT, Slot, TOKEN_AT, sequence_prefix};
+use super::packet::{BEACON_TOKEN, KIND_AT, PORT_AT, SOURCE_PORT, Slot, TOKEN_AT, TTL, sequence_prefix};
 use super::{Kind, Point, Sign, Watched};
 use crate::netfilter::conntrack::Transport;
 use crate::netfilter::nft::objects::{
@@ -416,6 +416,15 @@ fn prefix(point: Point) -> &'static str {
 
 fn set_name(sign: &str) -> String {
     format!("recent_{sign}")
+}
+
+impl Rule<'_, '_> {
+    /// Matches probes by their source port and their TTL, for rules that outlive a process and its token.
+    pub(in crate::netfilter) fn looks_like_probe(&mut self) -> &mut Self {
+        let ttl_at = self.ttl_at();
+        self.load(Base::Transport, 0, 2, FIRST).compare(Is::Equal, &SOURCE_PORT.to_be_bytes());
+        self.load(Base::Network, ttl_at, 1, FIRST).compare(Is::Equal, &[TTL])
+    }
 }
 
 /// Matches a probe with this token, whose transport header is at `offset` from the packet's.

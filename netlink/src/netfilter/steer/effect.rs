@@ -343,10 +343,12 @@ impl ChainWriter<'_> {
         self.rule(|it| _ = it.came_through_tunnel().verdict(Verdict::Accept));
     }
 
-    /// The packets that are never forwarded: those to other addresses, and those of clients on this host.
+    /// The packets that are never forwarded: those to other addresses, those of clients on this host, and the probes that
+    /// test whether this host could serve the address again.
     fn accept_others(&mut self) {
         let addresses = self.addresses;
         self.rule(|it| _ = it.not_to_any(addresses).verdict(Verdict::Accept));
         self.rule(|it| _ = it.came_over_loopback().verdict(Verdict::Accept));
+        self.rule(|it| _ = it.looks_like_probe().verdict(Verdict::Accept));
     }
 }
