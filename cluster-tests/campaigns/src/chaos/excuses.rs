@@ -88,6 +88,8 @@ excuses! {
         Expected("The flow begins anew on the node that does better.");
     OneExchange "one-exchange" "A UDP flow had had only one request and one response.",
         Expected("Such a flow is not kept, so that a flood of queries cannot delay a move.");
+    PortsReleased "ports-released" "The node of a UDP flow was set to coexist.",
+        Expected("It releases its ports to another program, and the command warns of that.");
     HinderedStop "hindered-stop" "A stop had no ready standby, or slow servers.",
         Expected("A stop waits two seconds for connections, and new ones need another node.");
     Flush "flush" "A firewall dropped packets, or had replaced Cygnet's rules.",

@@ -26,6 +26,8 @@ pub(super) enum Fact {
     /// The node is down because it was stopped in order.
     Stopped(Name),
     NodeDrained(Name),
+    /// The drained node has also released its ports.
+    Coexisting(Name),
     Upgrading(Name),
     /// An upgrade has succeeded. The span is that of its command.
     Upgraded(Name),

@@ -153,6 +153,7 @@ fn take_node_out(turn: &Turn<'_>, verbs: &[&str]) -> Result<()> {
     let node = turn.target()?;
     let _drain = turn.claim("drain", "a node")?;
     let _drained = turn.during(Fact::NodeDrained(node));
+    let _coexisting = verbs.contains(&"coexist").then(|| turn.during(Fact::Coexisting(node)));
     let mut is_out = true;
     for verb in verbs {
         is_out = is_out && turn.command(node, &["node", verb, "--yes"])?;

@@ -60,6 +60,7 @@ fn may_restart(timeline: &Timeline, flow: &Session, time: Time) -> Option<Excuse
         recent().any(|fact| fact == Fact::Holds(other_balancer(node)))
             && recent().any(|fact| impairs(fact, node))
     });
+    let has_released = flow.proxy().is_some_and(|node| recent().any(|fact| fact == Fact::Coexisting(node)));
     may_end(timeline, flow, time).or_else(|| {
         Excuse::first([
             // Unlike a session, a flow also leaves a server that is silent only for its own node.
@@ -67,6 +68,7 @@ fn may_restart(timeline: &Timeline, flow: &Session, time: Time) -> Option<Excuse
             (Excuse::LinkDown, has_expired),
             (Excuse::ShareMoved, timeline.is_spread() && shares_may_have_moved(timeline, flow.opened, time)),
             (Excuse::FaultyHolder, has_left_fault && !timeline.is_spread()),
+            (Excuse::PortsReleased, has_released),
             (Excuse::OneExchange, flow.worked == flow.opened),
         ])
     })
@@ -126,6 +128,8 @@ mod tests {
         assert_eq!(excuse_at(51, &[(Fact::NodeDown("lb1"), 50, 52)]), Some(Excuse::NodeDown));
         assert_eq!(excuse_at(51, &[(Fact::Dead("web1"), 50, 52)]), Some(Excuse::ServerFailed));
         assert_eq!(excuse_at(51, &[MOVED, (Fact::Firewalled("lb1"), 48, 60)]), Some(Excuse::FaultyHolder));
+        assert_eq!(excuse_at(51, &[MOVED, (Fact::Coexisting("lb1"), 50, 52)]), Some(Excuse::PortsReleased));
+        assert_eq!(excuse_at(51, &[MOVED, (Fact::Coexisting("lb2"), 50, 52)]), None);
         assert_eq!(excuse_at(51, &[SPREAD, (Fact::NodeDrained("lb1"), 50, 52)]), Some(Excuse::ShareMoved));
     }
 

@@ -95,8 +95,20 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
         refused: Vec::new(),
         // Without force, the addresses move to a node that can serve everything, if there is one.
         lost: if change.force || is_loss_certain { lost } else { Vec::new() },
-        warnings: Vec::new(),
+        warnings: if change.watch { remaining_flows(facts) } else { Vec::new() },
     })
+}
+
+/// Warns of the UDP flows that an earlier move has left on this node. They use the ports that it is to release.
+fn remaining_flows(facts: &Facts) -> Vec<String> {
+    let warning = |vip: &VipView| {
+        let left = vip.moved.left.as_ref().filter(|left| left.flows > 0)?;
+        Some(format!(
+            "{}: the UDP flows that go on here ({}) start again on {}, because this node releases its ports",
+            vip.name, left.flows, left.through
+        ))
+    };
+    facts.vips.iter().filter_map(warning).collect()
 }
 
 /// Whether `other` serves less only for files or certificates that this node cannot read any more either. This node would lose those
@@ -142,7 +154,7 @@ pub(crate) fn record_move(set: &mut NodeSet, mut done: SwitchedOver, force: bool
     }
     set.moved = done.moved;
     set.refused = done.refused;
-    set.warnings = done.warnings;
+    set.warnings.extend(done.warnings);
     // The move has kept these UDP flows, but the rest of the drain does not.
     for moved in set.moved.iter_mut().filter(|moved| moved.flows > 0 && moved.flows_break.is_none()) {
         if set.watch {
@@ -164,6 +176,7 @@ mod tests {
     use super::*;
     use crate::tests::fake::facts;
     use crate::types::report::Unable;
+    use cygnet_base::vip::{AtDeadline, LeftView};
     use cygnet_ha::vip::ranking::fitness::{Check, CheckResult, Subject};
 
     fn request(admin: Admin, force: bool) -> SetNode {
@@ -176,6 +189,29 @@ mod tests {
         assert_eq!((set.changed, set.gives_up, set.without_standby.len()), (true, vec!["www".to_owned()], 0));
         let set = consequences(&facts(), &request(Admin::Ready, false)).unwrap();
         assert_eq!((set.changed, set.gives_up.len()), (false, 0));
+    }
+
+    #[test]
+    fn coexisting_names_the_udp_flows_that_an_earlier_move_has_left() {
+        let mut facts = facts();
+        facts.vips[0].role = Role::Standby;
+        facts.vips[0].moved.left = Some(LeftView {
+            through: "lb2".into(),
+            since_ms: 1000,
+            of: 5,
+            left: 5,
+            flows: 3,
+            deadline_ms: None,
+            at_deadline: AtDeadline::Close,
+            closed: 0,
+        });
+        let drain = request(Admin::Drain, false);
+        assert!(consequences(&facts, &drain).unwrap().warnings.is_empty());
+        let warnings = consequences(&facts, &SetNode { watch: true, ..drain }).unwrap().warnings;
+        assert!(
+            warnings[0].starts_with("www: the UDP flows that go on here (3) start again on lb2"),
+            "{warnings:?}"
+        );
     }
 
     #[test]
