@@ -64,7 +64,7 @@ crashes: $(PROGRAM) ## every byte arrives through power failures and reloads
 	@scripts/deps.sh lab
 	@CYGNET_BIN=$(CYGNET) CYGNET_CONNECTIONS=10000 CYGNET_RELOADS=200 TEST_ARGS="integrity:: reload::" $(SCENARIOS)
 	@CYGNET_BIN=$(CYGNET) CYGNET_CONNECTIONS=$(or $(CONNECTIONS),1000) CYGNET_RUNS=$(or $(RUNS),20) TEST_ARGS=crashes:: $(SCENARIOS)
-	@CYGNET_BIN=$(CYGNET) TEST_ARGS="--run-ignored only crashes::" $(SCENARIOS)
+	@CYGNET_BIN=$(CYGNET) TEST_ARGS="--run-ignored only crashes:: moves::many_addresses::" $(SCENARIOS)
 
 spread: ## several nodes that serve one address, with BIRD and FRR
 	@scripts/deps.sh spread

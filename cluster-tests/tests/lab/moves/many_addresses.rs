@@ -141,7 +141,9 @@ fn a_vip_with_700_addresses_is_switched_over_drained_and_stopped() -> Result<()>
     })
 }
 
+// Two unoptimised nodes need more than two processors for so many elections.
 #[test]
+#[ignore = "make crashes"]
 fn a_node_with_250_vips_is_switched_over_drained_and_stopped() -> Result<()> {
     enter::alone(|| {
         let addresses = addresses(250);
