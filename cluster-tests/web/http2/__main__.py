@@ -13,7 +13,8 @@ from pathlib import Path
 from oracle.lab import PLAIN, SERVERS
 
 from ..machine import WWW, Machine
-from .clients import CLIENTS
+from .clients import CLIENTS, NET_LOG, URL
+from .net_log import failures_after_sending
 from .progress import Progress
 from .servers import grpc_server, http_server
 
@@ -93,6 +94,9 @@ def check_client(machine: Machine, client: str) -> str:
         wait_for("the end of cancelled requests at the server", lambda: progress.open == ["/held"])
         progress.stop.set()
         wait_for("the client's end", lambda: progress.result == "ok" or process.poll() == 0)
+    if client == "chromium":
+        failures = failures_after_sending(NET_LOG, URL)
+        assert not failures, f"the page has repeated requests that were sent: {failures}"
     assert progress.begun.count("/held") == 1, "the long request was repeated"
     assert {"/endless", "/ignored"} <= set(progress.begun), "a kind of cancelled request never reached the server"
     # Status 499 without a request is an unused connection, such as the one that waits for Cygnet's start.

@@ -11,6 +11,7 @@ from pathlib import Path
 from ...machine import WWW, Machine
 
 URL = "https://app.example.org"
+NET_LOG = WWW / "chromium.net.json"
 SOURCES = Path(__file__).parent
 # Firefox would consider a machine with only a loopback interface offline.
 FIREFOX_PREFERENCES = """
@@ -25,7 +26,7 @@ def chromium(_: Machine) -> list[str]:
     # Without a debugging port, a headless Chromium may exit once the page has loaded.
     options = "--headless --remote-debugging-port=0 --no-sandbox --disable-gpu --disable-background-networking"
     # A script learns only "Failed to fetch". The cause is in this log.
-    options += f" --log-net-log={WWW}/chromium.net.json"
+    options += f" --log-net-log={NET_LOG}"
     return ["chromium", *options.split(), "--ignore-certificate-errors", URL]
 
 
