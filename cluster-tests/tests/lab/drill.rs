@@ -43,6 +43,24 @@ fn a_drill_brings_the_address_back_where_nodes_preempt() -> Result<()> {
 }
 
 #[test]
+fn a_drill_does_not_fetch_back_an_address_that_has_returned_to_the_preferred_node() -> Result<()> {
+    enter::lab(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        all.node("lb1")?.json(&["node", "drain", "--yes"])?;
+        all.holder_is("lb2")?;
+        all.node("lb1")?.json(&["node", "ready"])?;
+        let done = all.node("lb2")?.command(&["drill", "--yes", "-o", "json"])?;
+        // Normally the address returns while the drill waits for the checks of lb1. If the drill is faster, it passes.
+        if done.status.success() {
+            return all.holder_is("lb2");
+        }
+        let report: Value = serde_json::from_slice(&done.stdout)?;
+        ensure!(done.status.code() == Some(6) && report["moves"][0].is_null(), "{done:?}");
+        all.holder_is("lb1")
+    })
+}
+
+#[test]
 fn a_drill_returns_the_address_without_preemption_and_needs_a_peer() -> Result<()> {
     enter::lab(|| {
         let mut all = drilled(false)?;

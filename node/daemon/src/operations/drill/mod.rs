@@ -118,6 +118,8 @@ struct DrillRun {
     node: Arc<NodeContext>,
     drills: Arc<Drills>,
     vips: Vec<String>,
+    /// The addresses that had left by themselves when the drill came to move them, as when a preferred node returns.
+    departed: Vec<String>,
     other: (u64, String),
     author: String,
     targets: Vec<SocketAddr>,
@@ -163,6 +165,17 @@ async fn drill(drills: Arc<Drills>, order: Drill) -> Result<Drilled, ApiError> {
     report.took_ms = milliseconds(began.elapsed());
     let failed = exchange::failed_on(&drills.peers, &report.other, began.elapsed(), &clients).await;
     let (verdict, mut reasons) = evaluate(&report.node, &report.moves, &report.seen, failed, &run.down);
+    let verdict = match verdict {
+        _ if report.moves.is_empty() => DrillVerdict::NotMoved,
+        DrillVerdict::Passed if !run.departed.is_empty() => DrillVerdict::Incomplete,
+        verdict => verdict,
+    };
+    reasons.extend(run.departed.iter().map(|vip| {
+        format!(
+            "{vip} had left {} by itself; repeat the drill on its holder, which `cygnet vip` shows",
+            report.node
+        )
+    }));
     reasons.append(&mut report.reasons);
     let severity = match verdict {
         DrillVerdict::Passed => Severity::Info,
@@ -246,6 +259,7 @@ async fn plan_drill(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> 
         node,
         drills: Arc::clone(drills),
         vips,
+        departed: Vec::new(),
         other: (id, other),
         author,
         targets,
@@ -310,7 +324,7 @@ impl DrillRun {
     }
 
     /// Runs one move, and probes the listeners meanwhile.
-    async fn run(&self, leg: Leg) -> (Vec<DrillMove>, Vec<ProbeResult>) {
+    async fn run(&mut self, leg: Leg) -> (Vec<DrillMove>, Vec<ProbeResult>) {
         let drill = peer::random_id();
         let mut probes = JoinSet::new();
         let members = self.node.log.status().members;
@@ -360,13 +374,18 @@ impl DrillRun {
         .await;
     }
 
-    async fn move_away(&self) -> Vec<DrillMove> {
+    async fn move_away(&mut self) -> Vec<DrillMove> {
         // The drill was judged seconds ago, and the other node may have begun a check since.
         let deadline = checks_deadline();
         self.drills.switchover.wait_for_checks(Some(&self.other.1), &[], deadline).await;
         let order = self.move_request(&self.other.1, self.vips.clone());
         match self.drills.switchover.switch_over(order, deadline).await {
-            Ok(done) => self.record_moves(Leg::There, done),
+            Ok(mut done) => {
+                // The drill must not fetch back what it has not moved.
+                self.departed = done.refused.extract_if(.., |it| it.is_gone()).map(|it| it.vip).collect();
+                self.vips.retain(|vip| !self.departed.contains(vip));
+                self.record_moves(Leg::There, done)
+            }
             Err(error) => self.records_for(Leg::There, &self.vips, Some(&error.to_string())),
         }
     }
