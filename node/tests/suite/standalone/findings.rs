@@ -348,7 +348,8 @@ fn the_sticky_clients_of_a_drained_server_do_not_hide_that_no_server_is_usable()
     until("the status names the cause", || {
         assert_eq!(user.get().unwrap(), "app");
         let status = user.cygnet("status --check");
-        status.out.starts_with("DOWN") && status.out.contains("no usable server")
+        status.out.starts_with("DOWN")
+            && ["no usable server", "1 drained", "server ready"].iter().all(|it| status.out.contains(it))
     });
     // The served clients are counted once a second.
     let began = Instant::now();

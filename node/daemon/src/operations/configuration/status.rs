@@ -97,7 +97,11 @@ fn unapplied(file: &FileFacts, running: u64) -> Option<Reason> {
         (false, true) => "were edited and not applied",
     };
     let paths = if edited_shared.is_empty() { path.clone() } else { listed(edited_shared) };
-    edited.then(|| note(format!("{paths} {what}"), format!("undo the edit, or apply it: {apply}")))
+    let remedy = match reload_pid {
+        Some(_) => format!("undo the edit, or the next start applies it; to apply it now: {apply}"),
+        None => format!("undo the edit, or apply it: {apply}"),
+    };
+    edited.then(|| note(format!("{paths} {what}"), remedy))
 }
 
 /// Quotes a path for a shell, if it needs that.

@@ -193,13 +193,17 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
     let troubles =
         services.iter().flat_map(|service| &service.troubles).filter(|it| has_no_server && it.here);
     let troubles: Vec<&Trouble> = troubles.collect();
+    let also_drained = match services {
+        [one] if one.servers_drained > 0 => format!("; {} drained", one.servers_drained),
+        _ => String::new(),
+    };
     let counts = match (services, &troubles[..]) {
         _ if has_deposed => " (the only primary is deposed)".to_owned(),
         _ if lacks_role => " (none has the required role)".to_owned(),
         _ if is_undecided => " (several are primaries, and the one in use is not known here)".to_owned(),
-        (_, [one]) => format!(": server {} is {}", one.label(), one.what),
+        (_, [one]) => format!(": server {} is {}{also_drained}", one.label(), one.what),
         (_, [first, more @ ..]) => {
-            format!(": server {} is {}; {} more failed", first.label(), first.what, more.len())
+            format!(": server {} is {}; {} more failed{also_drained}", first.label(), first.what, more.len())
         }
         ([one], []) if has_no_server => {
             format!(" ({} drained, {} failed)", one.servers_drained, one.servers_failed.len())
@@ -207,7 +211,10 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
         _ => String::new(),
     };
     let drained = |service: &&ServiceFacts| service.servers_drained > 0 && service.servers_failed.is_empty();
-    let repair = repairs::remedy(services, &troubles);
+    let mut repair = repairs::remedy(services, &troubles);
+    if services.iter().any(|service| service.servers_drained > 0) {
+        repair += "; or end a drain with `cygnet server ready SERVER`";
+    }
     let remedy = match why.check {
         _ if has_deposed => "cygnet server list",
         _ if lacks_role => "promote or demote one; `cygnet server list` shows their roles",
