@@ -5,7 +5,7 @@ from pathlib import Path
 
 
 def failures_after_sending(log: Path, origin: str) -> list[str]:
-    """The requests to `origin` that were sent, and have ended with an error although the page has not cancelled them."""
+    """The requests to `origin` that were sent and have failed, without those that the page has cancelled."""
     # The file lacks its end if Chromium was killed, but each event has a line of its own.
     first, *lines = log.read_text().splitlines()
     constants = json.loads(first.rstrip(",") + "}")["constants"]

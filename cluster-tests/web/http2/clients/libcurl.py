@@ -2,6 +2,8 @@
 
 from collections.abc import Callable
 
+# The import is an error for mypy only where pycurl is not installed.
+# mypy: no-warn-unused-ignores
 import pycurl  # type: ignore[import]
 
 from ..progress import content
