@@ -31,7 +31,7 @@ pub const IDS: u16 = 512;
 /// The id is also in the sequence number, for the response. The bits below it leave room for the payload's length.
 const ID_SHIFT: u32 = 7;
 
-/// The rules of `spread` leave a packet with this TTL where it is.
+/// The rules of `spread` leave a packet with this TTL where it is. Those of a move do so if it also has the source port.
 pub(super) const TTL: u8 = 20;
 
 /// What the receiver does with a probe.

@@ -49,7 +49,7 @@ pub struct Drilled {
 pub enum DrillVerdict {
     /// The addresses moved there and back, without any effect on clients.
     Passed,
-    /// The same, but a service was down, so nothing shows that it would survive a move.
+    /// The same, but the drill has not tested everything: a service was down, or an address had left by itself.
     Incomplete,
     /// The addresses moved there and back, but connections were lost or refused.
     WithLosses,

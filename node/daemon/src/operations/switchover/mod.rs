@@ -39,12 +39,12 @@ pub(crate) const CHECKS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it waits for the report with their results.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// When a command that begins now stops waiting for pending checks. All its waits share this one deadline.
+/// The deadline for the pending checks of a move that begins now. Its decision and its attempts share it.
 pub(crate) fn checks_deadline() -> Instant {
     Instant::now() + CHECKS_TIMEOUT
 }
 
-/// What a move does while the new holder has a pending check.
+/// Whether a move waits for a pending check of the new holder.
 #[derive(Clone, Copy)]
 pub(crate) enum PendingChecks {
     Ignore,
