@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use verdict::{evaluate, summarize};
+use verdict::{Untested, evaluate, summarize};
 
 use crate::base::api::ApiResult;
 use crate::base::api::types::{ApiError, ErrorCode};
@@ -140,8 +140,9 @@ async fn drill(drills: Arc<Drills>, order: Drill) -> Result<Drilled, ApiError> {
     let Ok(_one) = drills.in_progress.try_lock() else {
         return Err(refused("another drill is under way".to_owned(), "wait for its end: a minute at most"));
     };
+    let (requested, requested_ms) = (Instant::now(), unix_ms());
     let mut run = plan_drill(&drills, &order).await?;
-    let mut report = run.report();
+    let mut report = run.report(requested_ms);
     if order.dry_run {
         report.moves = run.records_for(Leg::There, &run.vips, None);
         return Ok(report);
@@ -162,20 +163,10 @@ async fn drill(drills: Arc<Drills>, order: Drill) -> Result<Drilled, ApiError> {
             break;
         }
     }
-    report.took_ms = milliseconds(began.elapsed());
+    report.took_ms = milliseconds(requested.elapsed());
     let failed = exchange::failed_on(&drills.peers, &report.other, began.elapsed(), &clients).await;
-    let (verdict, mut reasons) = evaluate(&report.node, &report.moves, &report.seen, failed, &run.down);
-    let verdict = match verdict {
-        _ if report.moves.is_empty() => DrillVerdict::NotMoved,
-        DrillVerdict::Passed if !run.departed.is_empty() => DrillVerdict::Incomplete,
-        verdict => verdict,
-    };
-    reasons.extend(run.departed.iter().map(|vip| {
-        format!(
-            "{vip} had left {} by itself; repeat the drill on its holder, which `cygnet vip` shows",
-            report.node
-        )
-    }));
+    let untested = Untested { down: &run.down, departed: &run.departed };
+    let (verdict, mut reasons) = evaluate(&report.node, &report.moves, &report.seen, failed, untested);
     reasons.append(&mut report.reasons);
     let severity = match verdict {
         DrillVerdict::Passed => Severity::Info,
@@ -309,12 +300,12 @@ fn probe_targets(node: &NodeContext, vips: &[String], down: &[String]) -> Vec<So
 
 impl DrillRun {
     /// The initial report, before any move.
-    fn report(&self) -> Drilled {
+    fn report(&self, began_ms: u64) -> Drilled {
         Drilled {
             node: self.node.config.name.clone(),
             other: self.other.1.clone(),
             author: self.author.clone(),
-            began_ms: unix_ms(),
+            began_ms,
             took_ms: 0,
             verdict: None,
             reasons: self.warnings.clone(),

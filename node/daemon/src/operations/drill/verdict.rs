@@ -96,14 +96,42 @@ fn is_conclusive(result: &ProbeResult) -> bool {
     result.vantage != Vantage::Outside || result.failed < result.attempts
 }
 
+/// What a drill had to leave out.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Untested<'a> {
+    /// The services that were down before the drill.
+    pub(crate) down: &'a [String],
+    /// The addresses that had left the node by themselves.
+    pub(crate) departed: &'a [String],
+}
+
 /// Computes the verdict, with its reasons. `failed_clients` describes the real clients that the other node has failed.
-/// `down` has the services that were down before the drill.
 pub(crate) fn evaluate(
     node: &str,
     moves: &[DrillMove],
     seen: &[ProbeResult],
     failed_clients: Vec<String>,
-    down: &[String],
+    untested: Untested<'_>,
+) -> (DrillVerdict, Vec<String>) {
+    let (verdict, mut reasons) = evaluate_moves(node, moves, seen, failed_clients);
+    reasons.extend(untested.departed.iter().map(|vip| {
+        format!("{vip} had left {node} by itself; repeat the drill on its holder, which `cygnet vip` shows")
+    }));
+    let is_complete = untested.down.is_empty() && untested.departed.is_empty();
+    let verdict = match verdict {
+        _ if moves.is_empty() => DrillVerdict::NotMoved,
+        DrillVerdict::Passed if !is_complete => DrillVerdict::Incomplete,
+        verdict => verdict,
+    };
+    (verdict, reasons)
+}
+
+/// The verdict on the part that was tested.
+fn evaluate_moves(
+    node: &str,
+    moves: &[DrillMove],
+    seen: &[ProbeResult],
+    failed_clients: Vec<String>,
 ) -> (DrillVerdict, Vec<String>) {
     let stays = |leg: Leg| moves.iter().filter(move |one| one.leg == leg && one.stays.is_some());
     let describe = |one: &DrillMove| {
@@ -137,13 +165,7 @@ pub(crate) fn evaluate(
     let long =
         long.map(|one| format!("no new connection from {} was accepted for {} ms", one.node, one.gap_ms));
     let losses: Vec<String> = broken.chain(failed).chain(long).chain(silent).chain(failed_clients).collect();
-    let verdict = if !losses.is_empty() {
-        DrillVerdict::WithLosses
-    } else if !down.is_empty() {
-        DrillVerdict::Incomplete
-    } else {
-        DrillVerdict::Passed
-    };
+    let verdict = if losses.is_empty() { DrillVerdict::Passed } else { DrillVerdict::WithLosses };
     (verdict, losses)
 }
 
@@ -152,7 +174,7 @@ mod tests {
     use super::*;
 
     fn evaluate(node: &str, moves: &[DrillMove], seen: &[ProbeResult]) -> (DrillVerdict, Vec<String>) {
-        super::evaluate(node, moves, seen, Vec::new(), &[])
+        super::evaluate(node, moves, seen, Vec::new(), Untested::default())
     }
 
     fn attempts(ends: &[(u64, End)]) -> Vec<Attempt> {
@@ -221,6 +243,21 @@ mod tests {
             (verdict, reasons[0].as_str()),
             (DrillVerdict::WithLosses, "no probe reached the service")
         );
+    }
+
+    #[test]
+    fn a_drill_that_has_left_something_out_does_not_pass() {
+        let names = ["mail".to_owned()];
+        let departed = Untested { departed: &names, ..Untested::default() };
+        let down = Untested { down: &names, ..Untested::default() };
+        let judge = |moves: &[DrillMove], untested| super::evaluate("lb1", moves, &[], Vec::new(), untested);
+        let reason = "mail had left lb1 by itself; repeat the drill on its holder, which `cygnet vip` shows";
+        let moves = [moved(Leg::There), moved(Leg::Back)];
+        assert_eq!(judge(&moves, down).0, DrillVerdict::Incomplete);
+        assert_eq!(judge(&moves, departed), (DrillVerdict::Incomplete, vec![reason.to_owned()]));
+        assert_eq!(judge(&[], departed), (DrillVerdict::NotMoved, vec![reason.to_owned()]));
+        let broken = DrillMove { broken: Some("no nf_tables".into()), ..moved(Leg::There) };
+        assert_eq!(judge(&[broken, moved(Leg::Back)], departed).0, DrillVerdict::WithLosses);
     }
 
     #[test]
