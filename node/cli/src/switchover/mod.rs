@@ -17,7 +17,6 @@ use cygnet_daemon::base::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::reporting::status::Status;
 use cygnet_daemon::shared::view::UPGRADE_TIME;
 use cygnet_daemon::types::facts::{Facts, MemberFacts};
-use cygnet_daemon::types::report::Phase;
 use cygnet_daemon::types::switchover::{SwitchOver, SwitchedOver};
 use plan::Plan;
 
@@ -159,16 +158,12 @@ fn addresses(result: &SwitchedOver) -> Vec<String> {
     moved.chain(result.refused.iter().map(|kept| &kept.vip)).cloned().collect()
 }
 
-/// The status, once no node is being upgraded. A move that meets an upgrade all the same waits for it, or is refused.
+/// The status, once no node starts or is being upgraded. A move that meets an upgrade all the same waits for it, or is refused.
 pub(super) fn facts_after_upgrades(session: &Session<'_>) -> Result<Facts, ApiError> {
     let deadline = Instant::now() + UPGRADE_TIME;
-    let is_upgrading = |member: &MemberFacts| {
-        member.is_upgrading()
-            || member.current_report().is_some_and(|report| report.phase == Phase::Upgrading)
-    };
     loop {
         let Status { facts, .. } = session.client.get("/v1/status")?;
-        if !facts.members.iter().any(is_upgrading) || Instant::now() >= deadline {
+        if !facts.members.iter().any(MemberFacts::awaits_process) || Instant::now() >= deadline {
             return Ok(facts);
         }
         std::thread::sleep(POLL_INTERVAL);

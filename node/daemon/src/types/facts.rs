@@ -23,7 +23,7 @@ use crate::types::health::ServerCheck;
 use crate::types::hooks::FailingHook;
 use crate::types::machines::MachineFacts;
 use crate::types::obstacle::Obstacle;
-use crate::types::report::{NodeReport, Unable, Unfit, is_zero};
+use crate::types::report::{NodeReport, Phase, Unable, Unfit, is_zero};
 use crate::types::trouble_state::TroubleState;
 use crate::types::upgrade::OldProcessView;
 use crate::types::verdict::{Alarm, BanFacts, Evidence};
@@ -276,6 +276,14 @@ impl MemberFacts {
     #[must_use]
     pub fn is_upgrading(&self) -> bool {
         self.presence == Some(Presence::Upgrading)
+    }
+
+    /// Whether a process of the member is about to act for it. In an upgrade, that lasts from the announcement by the old
+    /// process, through the silence, until the new one has completed its start.
+    #[must_use]
+    pub fn awaits_process(&self) -> bool {
+        let phase = self.current_report().map(|report| report.phase);
+        self.is_upgrading() || matches!(phase, Some(Phase::Upgrading | Phase::Starting))
     }
 
     /// Whether the member runs no configuration although the cluster has one, most likely because it has lost the log.

@@ -8,7 +8,7 @@ use crate::base::age::age;
 use crate::tests::fake::{facts, vip};
 use crate::types::facts::{CertificateFacts, Facts, Presence, ServiceFacts, Trouble};
 use crate::types::findings::Verdict;
-use crate::types::report::{NodeReport, Unable, Unfit};
+use crate::types::report::{NodeReport, Phase, Unable, Unfit};
 
 fn judged(change: impl FnOnce(&mut Facts)) -> (Verdict, String, Vec<String>) {
     let mut facts = facts();
@@ -134,6 +134,23 @@ fn a_node_that_is_upgrading_is_not_missing() {
     });
     assert!(summary.contains("standby=lb2(upgrading)"), "{summary}");
     assert_eq!((verdict, reasons), (Verdict::Ok, vec!["lb2 is upgrading".to_owned()]));
+}
+
+#[test]
+fn an_upgrade_lasts_until_the_new_process_has_completed_its_start() {
+    let awaits_process = |presence, phase| {
+        let mut member = facts().members.remove(1);
+        member.connected = presence == Presence::Connected;
+        member.presence = Some(presence);
+        member.report.as_mut().expect("a report").phase = phase;
+        member.awaits_process()
+    };
+    assert!(awaits_process(Presence::Connected, Phase::Upgrading));
+    assert!(awaits_process(Presence::Upgrading, Phase::Upgrading));
+    assert!(awaits_process(Presence::Connected, Phase::Starting));
+    assert!(!awaits_process(Presence::Connected, Phase::Running));
+    // The last report of a node that has died in its start must not delay a command.
+    assert!(!awaits_process(Presence::Lost, Phase::Starting));
 }
 
 #[test]
