@@ -113,6 +113,8 @@ struct Record {
     node: Option<&'static str>,
     /// The first request has had its response, and the client stays.
     is_session: bool,
+    /// When the latest request on a long connection was sent.
+    last_request: Instant,
     slowest: Duration,
     error: Option<String>,
 }
@@ -147,6 +149,9 @@ pub struct LoadTotals {
     pub datagrams: (usize, usize),
     /// The slowest response on a long proxied connection that survived, ms.
     pub slowest_ms: u128,
+    /// When the last request was sent that ended a long proxied connection on a living node.
+    #[serde(skip)]
+    pub last_lost_request: Option<Instant>,
     /// The first failures, apart from the connections of dead nodes.
     pub failures: Vec<String>,
 }
@@ -240,6 +245,9 @@ impl Load {
                 _ => &mut outcome.living,
             };
             (*failed, *all) = (*failed + usize::from(record.error.is_some()), *all + 1);
+            if record.error.is_some() && record.is_session && record.node.is_some() && !is_dead {
+                outcome.last_lost_request = outcome.last_lost_request.max(Some(record.last_request));
+            }
             let Record { service, client, node, .. } = record;
             match &record.error {
                 Some(error) if !is_dead && outcome.failures.len() < 10 => {
@@ -287,8 +295,16 @@ impl Shared {
             IpAddr::V6(_) => Ipv6Addr::from_bits(0x2001_0db8_000c << 80 | u128::from(number)).into(),
         };
         let (began, slowest) = (Instant::now(), Duration::ZERO);
-        let mut record =
-            Record { service, client, began, node: None, is_session: false, slowest, error: None };
+        let mut record = Record {
+            service,
+            client,
+            began,
+            node: None,
+            is_session: false,
+            last_request: began,
+            slowest,
+            error: None,
+        };
         let (from, to) = ((client, 0).into(), service.at(vip));
         let outcome = match service {
             // Every third datagram is fragmented.
@@ -315,12 +331,12 @@ impl Shared {
         loop {
             let pause = if is_busy { THINK_TIME } else { Duration::MAX };
             let is_last = timeout(pause, is_over.wait_for(|is_over| *is_over)).await.is_ok();
-            let sent = Instant::now();
+            record.last_request = Instant::now();
             connection.request().await?;
             if is_last {
                 return Ok(());
             }
-            record.slowest = record.slowest.max(sent.elapsed());
+            record.slowest = record.slowest.max(record.last_request.elapsed());
         }
     }
 }

@@ -1,5 +1,7 @@
 //! A silent node is not a dead one, and a dead one is silent.
 
+use std::time::Instant;
+
 use cygnet_lab::figures::is_benchmark;
 use cygnet_lab::pair::back_address;
 
@@ -76,6 +78,7 @@ fn addresses_of_the_dead_expire(mode: Mode) -> Result<()> {
         for node in [NODES[0], NODES[2]] {
             let load = Load::start(&cluster)?;
             cluster.kill_with_guard(node)?;
+            let ended = Instant::now();
             wait::until(LIMIT, "the addresses to expire", || {
                 let left = cluster.lab.ip(node, "address")?;
                 Ok(VIPS.iter().all(|vip| !left.contains(&format!("{vip}/"))).then_some(()))
@@ -84,9 +87,10 @@ fn addresses_of_the_dead_expire(mode: Mode) -> Result<()> {
             load.wait_until_served_by(&cluster.serving())?;
             let outcome = load.finish(&cluster.running())?;
             // The kernel takes a moment to close the listeners (docs/develop/rare-cases.md).
+            let is_only_then = outcome.last_lost_request.is_none_or(|sent| sent < ended);
             let (lost, all) = outcome.living;
-            let is_few = if is_benchmark() { lost * 10 < all } else { lost * 2 < all };
-            ensure!(is_few, "{outcome}: {:#?}", outcome.failures);
+            let is_few = lost * 10 < all || !is_benchmark();
+            ensure!(is_only_then && is_few, "{outcome}: {:#?}", outcome.failures);
         }
         Ok(())
     })
