@@ -110,8 +110,8 @@ fn a_switchover_waits_for_the_upgrade_of_its_target_and_outlasts_that_of_the_pre
     })
 }
 
-#[test]
-fn a_switchover_that_begins_together_with_an_upgrade_of_its_node_is_done() -> Result<()> {
+/// The command runs on the node `commander`, or else on the holder.
+fn switch_during_upgrades_of_the_holder(commander: Option<&str>) -> Result<()> {
     enter::lab(|| {
         let all = pair()?;
         let mut session = Session::open(CLIENT, SERVICE)?;
@@ -119,13 +119,23 @@ fn a_switchover_that_begins_together_with_an_upgrade_of_its_node_is_done() -> Re
             let node = all.node(from)?;
             scope(|scope| {
                 let upgrade = scope.spawn(|| node.json(&["upgrade"]));
-                switch(&all, from, to)?;
+                switch(&all, commander.unwrap_or(from), to)?;
                 upgrade.join().expect("no panic")
             })?;
             all.redundant()?;
         }
         session.ensure_through("lb1")
     })
+}
+
+#[test]
+fn a_switchover_that_begins_together_with_an_upgrade_of_its_node_is_done() -> Result<()> {
+    switch_during_upgrades_of_the_holder(None)
+}
+
+#[test]
+fn a_switchover_from_the_standby_waits_for_an_upgrade_of_the_holder() -> Result<()> {
+    switch_during_upgrades_of_the_holder(Some("lb2"))
 }
 
 #[test]

@@ -34,6 +34,10 @@ pub(super) async fn send(api: &Switchover, holder: &str, request: SwitchOver) ->
         Ok(_) => "its response does not fit the request".to_owned(),
         Err(why) => why,
     };
+    if dry_run {
+        // An upgrade that has just begun closes the link.
+        address_request(&api.status.facts().members, holder)?;
+    }
     let error = format!("no result from {holder}: {why}");
     Err(match dry_run {
         true => ApiError::new(ErrorCode::Refused, error, run_there(holder)),
@@ -58,10 +62,14 @@ fn address_request(members: &[MemberFacts], holder: &str) -> ApiResult<(u64, u64
         let error = format!("no node {} that could hold an address", shortened(holder));
         return Err(ApiError::new(ErrorCode::NotFound, error, "see `cygnet node list`"));
     };
-    let refused =
-        |why: &str| Err(ApiError::new(ErrorCode::Refused, format!("{holder} {why}"), run_there(holder)));
+    if member.awaits_process() {
+        let error = format!("a new process is taking over on {holder}");
+        let refusal = ApiError::new(ErrorCode::Refused, error, "try again in a moment");
+        return Err(ApiError { upgrading: true, ..refusal });
+    }
     let Some(report) = member.current_report() else {
-        return refused("cannot be reached from this node");
+        let error = format!("{holder} cannot be reached from this node");
+        return Err(ApiError::new(ErrorCode::Refused, error, run_there(holder)));
     };
     let now = report.unix_ms.saturating_add(member.report_age_ms.unwrap_or(0));
     Ok((member.id, now.saturating_add(milliseconds(DELIVERY_MAX))))
@@ -104,6 +112,14 @@ mod tests {
             assert_eq!((error.code, error.remedy.as_str()), (ErrorCode::Refused, "run the command on lb2"));
             assert!(error.error.contains(cause), "{error}");
         }
+    }
+
+    #[test]
+    fn the_refusal_for_a_holder_that_is_being_upgraded_lets_the_command_wait() {
+        let silent = members(|holder| holder.presence = Some(Presence::Upgrading));
+        assert!(address_request(&silent, "lb2").unwrap_err().upgrading);
+        let lost = members(|holder| holder.presence = Some(Presence::Lost));
+        assert!(!address_request(&lost, "lb2").unwrap_err().upgrading);
     }
 
     #[test]
