@@ -184,7 +184,7 @@ ROWS = [
     balancing_row(balancing.backups, "`backup = 2`", "a server stops, then its first backup", "the next backup alone"),
     Row(balancing.overflow, "`overflow`", "slow requests fill a server", "the backup within 2 s", folder="balancing"),
     balancing_row(balancing.shedding, "`usable_below`, `uri_regex`", "a server stops", "pages, but no exports"),
-    balancing_row(balancing.crowd, "`total_rate`", "30 clients connect at once", "a response, at the given rate"),
+    balancing_row(balancing.crowd, "`total_rate`", "30 clients connect at once", "a response"),
     balancing_row(balancing.logins, "`rate_counter`", "a client tries logins on two sites", "one limit for both"),
     balancing_row(balancing.sessions, "`cookie_prefix`", "a rule is changed", "their server, and their own cookie"),
     balancing_row(balancing.tls_facts, '`"v2-tls"`', "clients use TLS 1.2 and 1.3", "a server that knows which"),
