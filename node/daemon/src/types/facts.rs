@@ -278,7 +278,7 @@ impl MemberFacts {
         self.presence == Some(Presence::Upgrading)
     }
 
-    /// Whether a process of the member is about to act for it. In an upgrade, that lasts from the announcement by the old
+    /// Whether the member is starting or being upgraded. An upgrade lasts from the announcement by the old
     /// process, through the silence, until the new one has completed its start.
     #[must_use]
     pub fn awaits_process(&self) -> bool {

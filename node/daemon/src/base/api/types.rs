@@ -66,7 +66,7 @@ pub struct ApiError {
     /// The problems of the configuration, for [`ErrorCode::Invalid`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<Problem>,
-    /// The process is handing over to a new one, which will take the same request.
+    /// A new process is taking over, on this node or on the holder, and will accept the same request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub upgrading: bool,
 }

@@ -96,7 +96,7 @@ fn is_conclusive(result: &ProbeResult) -> bool {
     result.vantage != Vantage::Outside || result.failed < result.attempts
 }
 
-/// What a drill had to leave out.
+/// The services and addresses that a drill could not test.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Untested<'a> {
     /// The services that were down before the drill.

@@ -35,7 +35,7 @@ pub(super) async fn send(api: &Switchover, holder: &str, request: SwitchOver) ->
         Err(why) => why,
     };
     if dry_run {
-        // An upgrade that has just begun closes the link.
+        // An upgrade that has just begun closes the link. The refusal for that upgrade lets the command wait.
         address_request(&api.status.facts().members, holder)?;
     }
     let error = format!("no result from {holder}: {why}");
