@@ -82,8 +82,10 @@ fn print_result(report: &Drilled, session: &mut Session<'_>) -> std::io::Result<
     for reason in &report.reasons {
         session.screen.line(&format!("- {reason}"))?;
     }
-    session.screen.line("")?;
-    session.screen.table(&move_table(report))?;
+    if !report.moves.is_empty() {
+        session.screen.line("")?;
+        session.screen.table(&move_table(report))?;
+    }
     if report.seen.is_empty() {
         return Ok(());
     }

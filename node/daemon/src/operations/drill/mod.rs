@@ -129,18 +129,18 @@ struct DrillRun {
     warnings: Vec<String>,
 }
 
-/// Moves the addresses there and back, and returns the report.
+/// Moves the addresses there and back, and returns the report. Its duration counts from `requested`.
 ///
 /// # Errors
 /// The drill is refused, and nothing has moved: no node can take the addresses, or another drill is in
 /// progress.
-async fn drill(drills: Arc<Drills>, order: Drill) -> Result<Drilled, ApiError> {
+async fn drill(drills: Arc<Drills>, order: Drill, requested: Instant) -> Result<Drilled, ApiError> {
     let refused = |error: String, remedy: &str| ApiError::new(ErrorCode::Refused, error, remedy);
     let node = &drills.node;
     let Ok(_one) = drills.in_progress.try_lock() else {
         return Err(refused("another drill is under way".to_owned(), "wait for its end: a minute at most"));
     };
-    let (requested, requested_ms) = (Instant::now(), unix_ms());
+    let requested_ms = unix_ms().saturating_sub(milliseconds(requested.elapsed()));
     let mut run = plan_drill(&drills, &order).await?;
     let mut report = run.report(requested_ms);
     if order.dry_run {

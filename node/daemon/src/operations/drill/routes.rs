@@ -6,6 +6,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::post;
+use tokio::time::Instant;
 
 use super::Drills;
 use crate::base::api::handler::detached;
@@ -22,10 +23,11 @@ pub(crate) fn routes(drills: Arc<Drills>) -> Router {
 
 async fn drill(State(drills): State<Arc<Drills>>, request: Body<Drill>) -> Response {
     command(request, async |request| {
+        let requested = Instant::now();
         let request = with_target(&*drills.switchover, request).await?;
         let _postponed = drills.upgrade.postpone();
         drills.upgrade.check_idle()?;
-        detached(super::drill(Arc::clone(&drills), request)).await
+        detached(super::drill(Arc::clone(&drills), request, requested)).await
     })
     .await
 }
