@@ -359,3 +359,21 @@ fn the_sticky_clients_of_a_drained_server_do_not_hide_that_no_server_is_usable()
         assert!(status.out.starts_with("DOWN"), "{status:?}");
     }
 }
+
+#[test]
+fn the_status_does_not_advise_to_return_a_drained_server_that_is_down() {
+    let mut user = User::ordinary();
+    let (_first, old) = closed_port();
+    let (_second, dead) = closed_port();
+    let listen = user.listen;
+    user.serve(&format!(
+        "[[service]]\nname = 'web'\nlisten = ['{listen}']\ncheck = {{ type = 'tcp', interval = '200ms' }}\n\
+         server = [{{ name = 'old', address = '{old}' }}, {{ name = 'dead', address = '{dead}' }}]\n"
+    ));
+    let drain = user.cygnet("server drain web old --yes");
+    assert!(drain.ok(), "{drain:?}");
+    until("the status names the drained server, and does not advise its return", || {
+        let status = user.cygnet("status --check");
+        status.out.contains("1 drained (down as well: old)") && !status.out.contains("server ready")
+    });
+}

@@ -99,6 +99,12 @@ fn selected(
                     check.as_ref(),
                 ));
             }
+            // The plan also drains a server that its agent reports down, which counts as failed.
+            let is_drained =
+                server.regular && server.drained && !service.servers_failed.contains(&server.name);
+            if is_drained && check.as_ref().is_some_and(CheckView::is_down) {
+                service.drained_and_down.push(server.name.clone());
+            }
             let failing = check.filter(|check| {
                 decision.health != Health::OtherRole && (check.is_down() || check.is_down_elsewhere())
             });
@@ -199,6 +205,7 @@ fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decisio
         servers: regular().count(),
         servers_usable,
         servers_drained: regular().filter(|(server, _)| server.drained).count(),
+        drained_and_down: Vec::new(),
         servers_failed: states.iter().filter(failed).map(|(server, _)| server.name.clone()).collect(),
         direct,
         unable: None,

@@ -194,7 +194,10 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
         services.iter().flat_map(|service| &service.troubles).filter(|it| has_no_server && it.here);
     let troubles: Vec<&Trouble> = troubles.collect();
     let also_drained = match services {
-        [one] if one.servers_drained > 0 => format!("; {} drained", one.servers_drained),
+        [one] if one.servers_drained > 0 => match &one.drained_and_down[..] {
+            [] => format!("; {} drained", one.servers_drained),
+            dead => format!("; {} drained (down as well: {})", one.servers_drained, FirstNames(dead)),
+        },
         _ => String::new(),
     };
     let counts = match (services, &troubles[..]) {
@@ -212,7 +215,7 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
     };
     let drained = |service: &&ServiceFacts| service.servers_drained > 0 && service.servers_failed.is_empty();
     let mut repair = repairs::remedy(services, &troubles);
-    if services.iter().any(|service| service.servers_drained > 0) {
+    if services.iter().any(|service| service.servers_drained > service.drained_and_down.len()) {
         repair += "; or end a drain with `cygnet server ready SERVER`";
     }
     let remedy = match why.check {

@@ -8,6 +8,7 @@ use crate::base::age::age;
 use crate::tests::fake::{facts, vip};
 use crate::types::facts::{CertificateFacts, Facts, Presence, ServiceFacts, Trouble};
 use crate::types::findings::Verdict;
+use crate::types::obstacle::Obstacle;
 use crate::types::report::{NodeReport, Phase, Unable, Unfit};
 
 fn judged(change: impl FnOnce(&mut Facts)) -> (Verdict, String, Vec<String>) {
@@ -611,6 +612,26 @@ fn a_failed_server_degrades_and_no_server_is_down() {
     });
     assert_eq!(verdict, Verdict::Down);
     assert_eq!(reasons, ["service web: no usable server (1 drained, 1 failed)"]);
+}
+
+#[test]
+fn the_end_of_a_drain_is_advised_only_if_the_drained_server_would_serve() {
+    let reason = |drained_and_down: Vec<String>| {
+        let mut facts = facts();
+        let service = &mut facts.services[0];
+        service.servers_usable = 0;
+        service.servers_drained = 1;
+        service.servers_failed = vec!["s2".into()];
+        service.troubles = vec![trouble("s2", 12)];
+        service.drained_and_down = drained_and_down;
+        service.unable = Some(Obstacle::no_server());
+        Status::of(facts).reasons.remove(0)
+    };
+    let alive = reason(Vec::new());
+    assert!(alive.what.ends_with("; 1 drained") && alive.remedy.contains("end a drain"), "{alive:?}");
+    let dead = reason(vec!["s1".into()]);
+    assert!(dead.what.ends_with("; 1 drained (down as well: s1)"), "{dead:?}");
+    assert!(!dead.remedy.contains("end a drain"), "{dead:?}");
 }
 
 #[test]
