@@ -18,7 +18,7 @@ MATRIX_PROFILE := $(if $(CYGNET_BIN),$(PROFILE),release)
 WITH_PEERS := $(if $(PEERS),cluster-tests/bench/peers.sh $(PEERS))
 BENCH := CYGNET_BIN=$(CYGNET) $(WITH_PEERS) $(TARGET)/release/cygnet-bench
 # The previous release takes part if its program is given, or if `make bench-previous` has built it.
-WITH_PREVIOUS = $(addprefix CYGNET_OLD_BIN=,$(abspath $(or $(CYGNET_OLD_BIN),$(shell scripts/test/previous-release.sh --release --if-built))))
+WITH_PREVIOUS = $(addprefix CYGNET_OLD_BIN=,$(abspath $(or $(CYGNET_OLD_BIN),$(shell scripts/test/previous-release.sh --if-built))))
 
 ##@ Long tests
 
@@ -40,11 +40,12 @@ chaos: $(PROGRAM) campaigns ## overlapping faults and commands against a real cl
 	$(CAMPAIGNS) chaos --keep $(TARGET)/chaos \
 		$(if $(SEED),--seed $(SEED)) $(if $(DURATION),--duration $(DURATION)) $(ARGS)
 
-mixed: ## a pair in which one node runs the previous release, built
+# Both programs are optimised, because unoptimised ones can leave a chaos schedule short of CPU on two processors.
+mixed: $(PROGRAM) ## a pair in which one node runs the previous release, built
 ## from the history (or CYGNET_OLD_BIN)
 	@scripts/deps.sh lab
 	@program=$(if $(CYGNET_OLD_BIN),$(abspath $(CYGNET_OLD_BIN)),$$(scripts/test/previous-release.sh)) && \
-		CYGNET_OLD_BIN=$$program TEST_ARGS="--run-ignored all previous_release::" $(SCENARIOS)
+		CYGNET_BIN=$(CYGNET) CYGNET_OLD_BIN=$$program TEST_ARGS="--run-ignored all previous_release::" $(SCENARIOS)
 
 repeat: ## each test with threads, sockets or the clock, many times,
 ## idle and beside busy loops
@@ -236,7 +237,7 @@ bench-build: bench-deps ## the benchmarks, and the program without CYGNET_BIN
 
 bench-previous: ## the previous release, optimised, as a contender of bench
 	@scripts/deps.sh build
-	@scripts/test/previous-release.sh --release
+	@scripts/test/previous-release.sh
 
 bench-deps: ## install the peers, php-fpm, strace and valgrind
 	@scripts/deps.sh bench $(if $(PEERS),peers)

@@ -1,25 +1,21 @@
 #!/bin/sh
-# Builds the program of the previous release from the repository's history, unless it is there already, and prints its path.
+# Builds the optimised program of the previous release from the repository's history, unless it is there already, and prints its path.
 #
-#   scripts/test/previous-release.sh                         unoptimised, like the program that the tests run beside it
-#   scripts/test/previous-release.sh --release [--if-built]  optimised, for the benchmarks; --if-built builds nothing
+#   scripts/test/previous-release.sh [--if-built]    --if-built builds nothing
 set -eu
 . "$(dirname -- "$0")/../common.sh"
 cd "$ROOT"
 
 # 0.5.0
 COMMIT=3d69b17
-PROFILE=dev
 if_built=""
 for option; do
     case $option in
-        --release) PROFILE=release ;;
         --if-built) if_built=1 ;;
         *) die "unknown option '$option': see the head of this script" ;;
     esac
 done
-profile
-FOLDER=$(realpath -m "$TARGET/previous-release/$COMMIT/$folder")
+FOLDER=$(realpath -m "$TARGET/previous-release/$COMMIT/release")
 
 if [ ! -x "$FOLDER/cygnet" ]; then
     if [ -n "$if_built" ]; then exit; fi
@@ -30,8 +26,8 @@ if [ ! -x "$FOLDER/cygnet" ]; then
     git archive --output "$FOLDER/source.tar" "$commit"
     tar -x -f "$FOLDER/source.tar" -C "$FOLDER/source"
     CYGNET_COMMIT=$commit cargo build --locked --manifest-path "$FOLDER/source/Cargo.toml" --target-dir "$FOLDER/build" \
-        --profile "$PROFILE" -p cygnet >&2
-    mv "$FOLDER/build/$folder/cygnet" "$FOLDER/cygnet"
+        --release -p cygnet >&2
+    mv "$FOLDER/build/release/cygnet" "$FOLDER/cygnet"
     rm -rf "$FOLDER/source.tar" "$FOLDER/source" "$FOLDER/build"
 fi
 say "$FOLDER/cygnet"
