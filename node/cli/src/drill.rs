@@ -74,9 +74,7 @@ fn print_result(report: &Drilled, session: &mut Session<'_>) -> std::io::Result<
             let word = session.screen.paint(verdict.word(), Some(colour));
             writeln!(session.screen.out, "DRILL: {word}")?;
             let (began, took) = (moment(report.began_ms), age(report.took_ms));
-            session
-                .screen
-                .line(&format!("{node} to {other} and back, {began}, {took} in all, by {author}"))?;
+            session.screen.line(&format!("{node} to {other} and back, {began}, took {took}, by {author}"))?;
         }
     }
     for reason in &report.reasons {

@@ -434,11 +434,7 @@ fn a_drill_needs_confirmation_and_its_verdict_is_the_exit_code() {
     let ran = run(&served, &["drill", "--yes"]);
     let lines: Vec<&str> = ran.out.lines().collect();
     assert_eq!((ran.exit, lines[0]), (Exit::Ok, "DRILL: passed"));
-    assert!(
-        lines[1].starts_with("lb1 to lb2 and back, 2025-11-28T12:00:00Z, 2s in all, by "),
-        "{}",
-        lines[1]
-    );
+    assert!(lines[1].starts_with("lb1 to lb2 and back, 2025-11-28T12:00:00Z, took 2s, by "), "{}", lines[1]);
     let expected = [
         "",
         "VIP  FROM  TO   TOOK  CONNECTIONS",
