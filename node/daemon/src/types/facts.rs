@@ -354,7 +354,7 @@ pub struct ServiceFacts {
     pub servers_usable: usize,
     /// Number of servers that the operator has drained.
     pub servers_drained: usize,
-    /// The drained servers that fail their health checks, so that ending their drain would not help.
+    /// The labels of the drained servers that fail their health checks, so that ending their drain would not help.
     #[serde(skip)]
     pub drained_and_down: Vec<String>,
     /// Servers that are down, start, or are blacklisted.

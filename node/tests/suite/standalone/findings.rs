@@ -376,4 +376,11 @@ fn the_status_does_not_advise_to_return_a_drained_server_that_is_down() {
         let status = user.cygnet("status --check");
         status.out.contains("1 drained (down as well: old)") && !status.out.contains("server ready")
     });
+    let drain = user.cygnet("server drain web dead --yes");
+    assert!(drain.ok(), "{drain:?}");
+    until("the status advises a repair before the end of a drain", || {
+        let status = user.cygnet("status --check");
+        status.out.contains("2 drained (down as well: old, dead)")
+            && status.out.contains("start or repair a drained")
+    });
 }

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use cygnet_base::names::server_label;
 use cygnet_config::model::{DataPath, Idle, Role, Service};
 use cygnet_ha::vip::ranking::fitness::Check;
 use cygnet_traffic::health::{Cause, Decision, Health};
@@ -103,7 +104,7 @@ fn selected(
             let is_drained =
                 server.regular && server.drained && !service.servers_failed.contains(&server.name);
             if is_drained && check.as_ref().is_some_and(CheckView::is_down) {
-                service.drained_and_down.push(server.name.clone());
+                service.drained_and_down.push(server_label(&server.name, &server.address));
             }
             let failing = check.filter(|check| {
                 decision.health != Health::OtherRole && (check.is_down() || check.is_down_elsewhere())

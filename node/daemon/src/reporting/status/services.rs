@@ -194,10 +194,7 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
         services.iter().flat_map(|service| &service.troubles).filter(|it| has_no_server && it.here);
     let troubles: Vec<&Trouble> = troubles.collect();
     let also_drained = match services {
-        [one] if one.servers_drained > 0 => match &one.drained_and_down[..] {
-            [] => format!("; {} drained", one.servers_drained),
-            dead => format!("; {} drained (down as well: {})", one.servers_drained, FirstNames(dead)),
-        },
+        [one] if one.servers_drained > 0 => format!("; {}", describe_drained(one)),
         _ => String::new(),
     };
     let counts = match (services, &troubles[..]) {
@@ -209,13 +206,14 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
             format!(": server {} is {}; {} more failed{also_drained}", first.label(), first.what, more.len())
         }
         ([one], []) if has_no_server => {
-            format!(" ({} drained, {} failed)", one.servers_drained, one.servers_failed.len())
+            format!(" ({}, {} failed)", describe_drained(one), one.servers_failed.len())
         }
         _ => String::new(),
     };
-    let drained = |service: &&ServiceFacts| service.servers_drained > 0 && service.servers_failed.is_empty();
+    let is_all_drained = services.iter().all(|it| it.servers_drained > 0 && it.servers_failed.is_empty());
+    let would_return_help = services.iter().any(|it| it.servers_drained > it.drained_and_down.len());
     let mut repair = repairs::remedy(services, &troubles);
-    if services.iter().any(|service| service.servers_drained > service.drained_and_down.len()) {
+    if would_return_help {
         repair += "; or end a drain with `cygnet server ready SERVER`";
     }
     let remedy = match why.check {
@@ -225,8 +223,11 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
         // Its text ends with the remedy.
         Check::Path => "",
         _ if !has_no_server => "cygnet events",
-        _ if services.iter().all(drained) => {
+        _ if is_all_drained && would_return_help => {
             "`cygnet server list` shows the drained servers; return one with `cygnet server ready SERVER`, or through its agent if that has drained it"
+        }
+        _ if is_all_drained => {
+            "start or repair a drained server first; then return it with `cygnet server ready SERVER`, or through its agent if that has drained it"
         }
         _ if troubles.is_empty() => "cygnet server list --failed",
         _ => &repair,
@@ -237,6 +238,14 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
         false => {
             degraded(format!("{} cannot serve {}: {why}{counts}", facts.node, FirstNames(&names)), remedy)
         }
+    }
+}
+
+/// Counts the drained servers, and names those that would not serve after the end of their drain.
+fn describe_drained(service: &ServiceFacts) -> String {
+    match &service.drained_and_down[..] {
+        [] => format!("{} drained", service.servers_drained),
+        dead => format!("{} drained (down as well: {})", service.servers_drained, FirstNames(dead)),
     }
 }
 
