@@ -60,6 +60,7 @@ firewalls: ## the guide's commands for ufw and firewalld, in the lab
 	@scripts/deps.sh firewalls
 	@TEST_ARGS="--run-ignored all firewalls::" $(SCENARIOS)
 
+crashes: export NEXTEST_PROFILE = long
 crashes: $(PROGRAM) ## every byte arrives through power failures and reloads
 ## (40 minutes; RUNS=20 CONNECTIONS=1000)
 	@scripts/deps.sh lab
