@@ -42,6 +42,8 @@ pub struct Forwarding {
     servers: Vec<&'static str>,
     ports: Vec<u16>,
     connected: u64,
+    /// The length of each node's log when a split began; empty without one.
+    logs_at_split: Vec<usize>,
 }
 
 impl Forwarding {
@@ -86,6 +88,7 @@ impl Forwarding {
             servers,
             ports: ports.to_vec(),
             connected: 0,
+            logs_at_split: Vec::new(),
         };
         pair.serve()?;
         Ok(pair)
@@ -288,11 +291,30 @@ impl Forwarding {
         self.all.restart(node)
     }
 
+    /// Records that both nodes now hold the addresses.
+    pub fn splits(&mut self) {
+        self.standing.splits();
+        self.logs_at_split = self.all.nodes.iter().map(|node| node.process.log().len()).collect();
+    }
+
+    /// In a split, a server may send its responses to the other node than the one that has forwarded the flow. That node
+    /// then finds it silent, and rightly moves the waiting flows.
+    fn excuse_silent_servers(&mut self) {
+        for (node, start) in self.all.nodes.iter().zip(std::mem::take(&mut self.logs_at_split)) {
+            let log = node.process.log();
+            for line in log[start..].lines().filter(|line| line.contains("does not respond to new flows")) {
+                let named = SERVERS.iter().filter(|(server, _)| line.contains(&format!("server {server}")));
+                named.for_each(|(server, _)| self.standing.fell_silent(server));
+            }
+        }
+    }
+
     /// Sends the remaining data on all connections, compares all bytes, and resets the state for the next clients.
     ///
     /// # Errors
     /// Connections were lost, or their bytes were wrong.
     pub fn finish(&mut self) -> Result<usize> {
+        self.excuse_silent_servers();
         let count = std::mem::take(&mut self.standing).finish()?;
         ensure!(count as u64 == self.connected, "{count} of {} clients", self.connected);
         self.connected = 0;

@@ -141,6 +141,8 @@ pub struct Standing {
     next: u32,
     /// The first connection that began while there were two active balancers.
     split: Option<u32>,
+    /// The servers that a balancer has found silent during the split.
+    silent: BTreeSet<String>,
 }
 
 impl Default for Standing {
@@ -153,6 +155,7 @@ impl Default for Standing {
             clients: Vec::new(),
             next: 0,
             split: None,
+            silent: BTreeSet::new(),
         }
     }
 }
@@ -257,6 +260,11 @@ impl Standing {
         self.split = Some(self.next);
     }
 
+    /// Records that a balancer of the split has found a server silent. The flows that began in the split may have left it.
+    pub fn fell_silent(&mut self, server: &str) {
+        self.silent.insert(server.to_owned());
+    }
+
     /// How many clients each server has.
     #[must_use]
     pub fn by_server(&self) -> BTreeMap<String, usize> {
@@ -318,6 +326,7 @@ impl Standing {
             .iter()
             .filter(|(_, course)| !course.servers.contains(dead))
             .filter(|(number, course)| **number < split || !course.may_have_two_ports())
+            .filter(|(number, course)| **number < split || !course.has_left(&self.silent))
             .filter_map(|(number, course)| {
                 let ports = if *number >= split && !course.is_tcp { 3 } else { 1 };
                 Some(format!("{number} {:?}: {}", Kind::of(*number), course.fault(ports)?))
@@ -337,6 +346,12 @@ impl Course {
     /// chooses another at random, which docs/develop/rare-cases.md lists.
     fn may_have_two_ports(&self) -> bool {
         self.slow_port.is_some_and(|port| self.seen.iter().all(|seen| seen.port() != port))
+    }
+
+    /// Whether it is a flow of datagrams that works, and whose servers all were `silent`, except at most one.
+    fn has_left(&self, silent: &BTreeSet<String>) -> bool {
+        let has_moved = self.servers.len() > 1 && self.servers.difference(silent).count() <= 1;
+        has_moved && !self.is_tcp && self.failure.is_none()
     }
 
     /// Describes the connection's failure, if any. Its server may have seen `ports` different ports.

@@ -99,7 +99,7 @@ fn split(pair: &mut Forwarding) -> Result<()> {
         pair.all.pair.lab.partition(interface, "lb1", "lb2")?;
     }
     wait_for_holders(pair, 2)?;
-    pair.standing.splits();
+    pair.splits();
     Ok(())
 }
 
