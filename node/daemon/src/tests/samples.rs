@@ -233,7 +233,7 @@ pub(crate) fn facts() -> Facts {
             servers: 2,
             servers_usable: 2,
             servers_drained: 0,
-            drained_and_down: Vec::new(),
+            drained: Vec::new(),
             servers_failed: Vec::new(),
             direct: None,
             unable: None,

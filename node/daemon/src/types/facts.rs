@@ -354,9 +354,9 @@ pub struct ServiceFacts {
     pub servers_usable: usize,
     /// Number of servers that the operator has drained.
     pub servers_drained: usize,
-    /// The labels of the drained servers that fail their health checks, so that ending their drain would not help.
+    /// The drained servers. They are listed only while no server is usable.
     #[serde(skip)]
-    pub drained_and_down: Vec<String>,
+    pub drained: Vec<DrainedServer>,
     /// Servers that are down, start, or are blacklisted.
     pub servers_failed: Vec<String>,
     /// Direct server return, if the service uses it.
@@ -459,6 +459,17 @@ impl Trouble {
     pub(crate) fn label(&self) -> String {
         cygnet_base::names::server_label(&self.server, &self.address)
     }
+}
+
+/// A server that the operator or its agent has drained.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DrainedServer {
+    /// The server in a sentence.
+    pub label: String,
+    /// Whether it fails its health checks, so that the end of its drain alone would not help.
+    pub is_down: bool,
+    /// What ends the drain: a whole command, or a step at its agent.
+    pub remedy: String,
 }
 
 /// A virtual address that no host on its link can find, because it is outside of the interface's networks.

@@ -381,6 +381,56 @@ fn the_status_does_not_advise_to_return_a_drained_server_that_is_down() {
     until("the status advises a repair before the end of a drain", || {
         let status = user.cygnet("status --check");
         status.out.contains("2 drained (down as well: old, dead)")
-            && status.out.contains("start or repair a drained")
+            && status.out.contains("start or repair old, and then return it: cygnet server ready web old")
+    });
+}
+
+#[test]
+fn the_command_that_the_status_advises_ends_an_outage_by_drains() {
+    for drains in [&["web dead app"][..], &["127.0.0.1"], &["web dead app", "127.0.0.1"]] {
+        let mut user = User::ordinary();
+        let app = server("app");
+        let (_bound, dead) = closed_port();
+        let listen = user.listen;
+        user.serve(&format!(
+            "[[service]]\nname = 'web'\nlisten = ['{listen}']\ncheck = {{ type = 'tcp', interval = '200ms' }}\n\
+             server = [{{ name = 'dead', address = '{dead}' }}, {{ name = 'app', address = '{app}' }}]\n"
+        ));
+        for servers in drains {
+            let drain = user.cygnet(&format!("server drain {servers} --yes"));
+            assert!(drain.ok(), "{drain:?}");
+        }
+        let mut advice = String::new();
+        until("the status advises to return the server that runs", || {
+            let status = user.cygnet("status --check");
+            let Some((_, rest)) = status.out.split_once("return app: ") else { return false };
+            advice = rest.lines().next().unwrap().to_owned();
+            true
+        });
+        for command in advice.split(" && ") {
+            let ready = user.cygnet(command.strip_prefix("cygnet ").unwrap());
+            assert!(ready.ok(), "{advice}: {ready:?}");
+        }
+        until("the client is served", || user.get().is_ok_and(|server| server == "app"));
+    }
+}
+
+#[test]
+fn a_server_that_has_failed_a_client_and_is_then_drained_counts_once() {
+    let mut user = User::ordinary();
+    let (_bound, dead) = closed_port();
+    let listen = user.listen;
+    user.serve(&format!(
+        "[[service]]\nname = 'web'\nlisten = ['{listen}']\nconnect_retry = '0s'\nblacklist = '1h'\n\
+         server = [{{ name = 'dead', address = '{dead}' }}]\n"
+    ));
+    until("a client has found the server", || {
+        assert!(!user.get().is_ok_and(|server| !server.is_empty()));
+        user.cygnet("status --check").out.contains("blacklisted")
+    });
+    let drain = user.cygnet("server drain web dead --yes");
+    assert!(drain.ok(), "{drain:?}");
+    until("the status counts it as drained", || {
+        user.cygnet("status --check").out.contains("(1 drained, 0 failed)")
     });
 }

@@ -14,7 +14,7 @@ use cygnet_traffic::proxy::{ServerStats, ServiceStats};
 use super::Servers;
 use crate::shared::ability::{Inabilities, vips_of};
 use crate::shared::running::Running;
-use crate::types::facts::{CHECKS_SHOWN, DirectFacts, ServiceFacts, TROUBLES_SHOWN, Trouble};
+use crate::types::facts::{CHECKS_SHOWN, DirectFacts, DrainedServer, ServiceFacts, TROUBLES_SHOWN, Trouble};
 use crate::types::health::{CHECK_THE_SERVER, CheckView, ServerCheck};
 use crate::types::trouble_state::TroubleState;
 use crate::types::verdict::Evidence;
@@ -103,8 +103,12 @@ fn selected(
             // The plan also drains a server that its agent reports down, which counts as failed.
             let is_drained =
                 server.regular && server.drained && !service.servers_failed.contains(&server.name);
-            if is_drained && check.as_ref().is_some_and(CheckView::is_down) {
-                service.drained_and_down.push(server_label(&server.name, &server.address));
+            if is_drained && service.servers_usable == 0 {
+                service.drained.push(DrainedServer {
+                    label: server_label(&server.name, &server.address),
+                    is_down: check.as_ref().is_some_and(CheckView::is_down),
+                    remedy: end_of_drain(running, &service.name, server),
+                });
             }
             let failing = check.filter(|check| {
                 decision.health != Health::OtherRole && (check.is_down() || check.is_down_elsewhere())
@@ -132,6 +136,20 @@ fn selected(
         mark_whole_hosts(&mut services, &traffic.workers.plan());
     }
     services
+}
+
+/// How to return a drained server. Its own drain and that of its machine end separately.
+fn end_of_drain(running: &Running, service: &str, server: &ServerStats) -> String {
+    let state = &running.made_from;
+    let machine = server.address.parse::<SocketAddr>().ok().map(|address| address.ip());
+    let mut commands = Vec::new();
+    if let Some(machine) = machine.filter(|machine| state.machines.get(*machine).is_some()) {
+        commands.push(format!("cygnet server ready {machine}"));
+    }
+    if state.admin(service, &server.name) != Admin::Ready {
+        commands.push(format!("cygnet server ready {service} {}", server.name));
+    }
+    if commands.is_empty() { "have its agent end the drain".to_owned() } else { commands.join(" && ") }
 }
 
 /// A server that its agent reports down is drained in the plan, but it has failed all the same.
@@ -176,8 +194,9 @@ fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decisio
     let states: Vec<_> = service.servers.iter().zip(decisions.iter().map(|it| it.health)).collect();
     let regular = || states.iter().filter(|(server, _)| server.regular);
     let failed = |(server, health): &&(&ServerStats, Health)| {
-        !server.on_demand
-            && (matches!(health, Health::Down | Health::Starting) || server.blacklisted_ms.is_some())
+        // A drained server keeps its place on the blacklist, but counts only as drained.
+        let is_blacklisted = server.blacklisted_ms.is_some() && !server.drained;
+        !server.on_demand && (matches!(health, Health::Down | Health::Starting) || is_blacklisted)
     };
     let usable =
         |(server, health): &&(&ServerStats, Health)| health.is_usable() && server.blacklisted_ms.is_none();
@@ -206,7 +225,7 @@ fn service_facts(servers: &Servers, service: &ServiceStats, decisions: &[Decisio
         servers: regular().count(),
         servers_usable,
         servers_drained: regular().filter(|(server, _)| server.drained).count(),
-        drained_and_down: Vec::new(),
+        drained: Vec::new(),
         servers_failed: states.iter().filter(failed).map(|(server, _)| server.name.clone()).collect(),
         direct,
         unable: None,

@@ -13,7 +13,9 @@ use super::{listeners, repairs};
 use crate::base::age::age;
 use crate::features::certificates::expiry::renewal;
 use crate::types::acme::is_acme;
-use crate::types::facts::{CertificateFacts, Facts, MemberFacts, ServiceFacts, Trouble, own_unable};
+use crate::types::facts::{
+    CertificateFacts, DrainedServer, Facts, MemberFacts, ServiceFacts, Trouble, own_unable,
+};
 use crate::types::findings::{Findings, Reason, VIP, Verdict, degraded, down, named, node, note, subject};
 use crate::types::health::is_on_the_node;
 use crate::types::obstacle::Obstacle;
@@ -210,12 +212,7 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
         }
         _ => String::new(),
     };
-    let is_all_drained = services.iter().all(|it| it.servers_drained > 0 && it.servers_failed.is_empty());
-    let would_return_help = services.iter().any(|it| it.servers_drained > it.drained_and_down.len());
-    let mut repair = repairs::remedy(services, &troubles);
-    if would_return_help {
-        repair += "; or end a drain with `cygnet server ready SERVER`";
-    }
+    let repair = remedy_for_servers(services, &troubles);
     let remedy = match why.check {
         _ if has_deposed => "cygnet server list",
         _ if lacks_role => "promote or demote one; `cygnet server list` shows their roles",
@@ -223,13 +220,6 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
         // Its text ends with the remedy.
         Check::Path => "",
         _ if !has_no_server => "cygnet events",
-        _ if is_all_drained && would_return_help => {
-            "`cygnet server list` shows the drained servers; return one with `cygnet server ready SERVER`, or through its agent if that has drained it"
-        }
-        _ if is_all_drained => {
-            "start or repair a drained server first; then return it with `cygnet server ready SERVER`, or through its agent if that has drained it"
-        }
-        _ if troubles.is_empty() => "cygnet server list --failed",
         _ => &repair,
     };
     match is_down {
@@ -241,11 +231,35 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
     }
 }
 
+/// The next step for services whose servers have failed or are drained.
+fn remedy_for_servers(services: &[&ServiceFacts], troubles: &[&Trouble]) -> String {
+    let drained = services.iter().flat_map(|service| &service.drained);
+    let is_all_drained = services.iter().all(|service| service.servers_failed.is_empty());
+    let repair = match troubles {
+        [] => "cygnet server list --failed".to_owned(),
+        _ => repairs::remedy(services, troubles),
+    };
+    match drained.min_by_key(|server| server.is_down) {
+        Some(DrainedServer { label, is_down: false, remedy }) if is_all_drained => {
+            format!("return {label}: {remedy}")
+        }
+        Some(DrainedServer { label, is_down: true, remedy }) if is_all_drained => {
+            format!("start or repair {label}, and then return it: {remedy}")
+        }
+        Some(DrainedServer { label, is_down: false, remedy }) => {
+            format!("{repair}; or return the drained {label}: {remedy}")
+        }
+        _ => repair,
+    }
+}
+
 /// Counts the drained servers, and names those that would not serve after the end of their drain.
 fn describe_drained(service: &ServiceFacts) -> String {
-    match &service.drained_and_down[..] {
+    let dead = service.drained.iter().filter(|server| server.is_down);
+    let dead: Vec<&str> = dead.map(|server| server.label.as_str()).collect();
+    match dead[..] {
         [] => format!("{} drained", service.servers_drained),
-        dead => format!("{} drained (down as well: {})", service.servers_drained, FirstNames(dead)),
+        _ => format!("{} drained (down as well: {})", service.servers_drained, FirstNames(&dead)),
     }
 }
 

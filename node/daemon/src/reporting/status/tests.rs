@@ -6,7 +6,7 @@ use cygnet_traffic::tls::Stage;
 use super::Status;
 use crate::base::age::age;
 use crate::tests::fake::{facts, vip};
-use crate::types::facts::{CertificateFacts, Facts, Presence, ServiceFacts, Trouble};
+use crate::types::facts::{CertificateFacts, DrainedServer, Facts, Presence, ServiceFacts, Trouble};
 use crate::types::findings::Verdict;
 use crate::types::obstacle::Obstacle;
 use crate::types::report::{NodeReport, Phase, Unable, Unfit};
@@ -616,22 +616,24 @@ fn a_failed_server_degrades_and_no_server_is_down() {
 
 #[test]
 fn the_end_of_a_drain_is_advised_only_if_the_drained_server_would_serve() {
-    let reason = |drained_and_down: Vec<String>| {
+    let reason = |is_down: bool| {
         let mut facts = facts();
         let service = &mut facts.services[0];
         service.servers_usable = 0;
         service.servers_drained = 1;
         service.servers_failed = vec!["s2".into()];
         service.troubles = vec![trouble("s2", 12)];
-        service.drained_and_down = drained_and_down;
+        service.drained =
+            vec![DrainedServer { label: "s1".into(), is_down, remedy: "cygnet server ready web s1".into() }];
         service.unable = Some(Obstacle::no_server());
         Status::of(facts).reasons.remove(0)
     };
-    let alive = reason(Vec::new());
-    assert!(alive.what.ends_with("; 1 drained") && alive.remedy.contains("end a drain"), "{alive:?}");
-    let dead = reason(vec!["s1".into()]);
+    let alive = reason(false);
+    assert!(alive.what.ends_with("; 1 drained"), "{alive:?}");
+    assert!(alive.remedy.ends_with("; or return the drained s1: cygnet server ready web s1"), "{alive:?}");
+    let dead = reason(true);
     assert!(dead.what.ends_with("; 1 drained (down as well: s1)"), "{dead:?}");
-    assert!(!dead.remedy.contains("end a drain"), "{dead:?}");
+    assert!(!dead.remedy.contains("server ready"), "{dead:?}");
 }
 
 #[test]

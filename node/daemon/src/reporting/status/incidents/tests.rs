@@ -5,7 +5,7 @@ use super::Incident;
 use crate::reporting::status::Status;
 use crate::reporting::status::tests::{many, trouble};
 use crate::tests::fake::facts;
-use crate::types::facts::{CertificateFacts, Facts, ServiceFacts, Trouble};
+use crate::types::facts::{CertificateFacts, DrainedServer, Facts, ServiceFacts, Trouble};
 use crate::types::findings::Verdict;
 use crate::types::obstacle::Obstacle;
 use crate::types::verdict::{Alarm, Level};
@@ -151,10 +151,16 @@ fn a_service_whose_servers_are_all_drained_has_the_remedy_for_that() {
     let found = incidents(|facts| {
         let service = &mut facts.services[0];
         (service.servers_usable, service.servers_drained) = (0, 2);
+        let drained = |name: &str, is_down| DrainedServer {
+            label: name.to_owned(),
+            is_down,
+            remedy: format!("cygnet server ready web {name}"),
+        };
+        service.drained = vec![drained("s1", true), drained("s2", false)];
         service.unable = Some(Obstacle::no_server());
     });
     assert_eq!(titles(&found), ["service web has no usable server"]);
-    assert!(found[0].remedy.contains("`cygnet server ready SERVER`"));
+    assert_eq!(found[0].remedy, "return s2: cygnet server ready web s2");
 }
 
 #[test]
