@@ -20,6 +20,8 @@ const WATCH: Duration = OUTAGE.saturating_mul(2);
 const REPORTED_SAMPLES: usize = 6;
 /// The time in which a cluster without a wrong setting must serve and say OK.
 const RECOVERY: Duration = Duration::from_secs(45);
+/// The same after `requests-fail`, which by design outlasts the failures by a minute (docs/reference/verdict.md).
+const RECOVERY_OF_VOTES: Duration = Duration::from_secs(75);
 
 /// A cluster as a trial sees it.
 pub(crate) struct Subject<'a> {
@@ -98,7 +100,7 @@ impl Subject<'_> {
 
     /// Waits until all clients have been served, and all nodes have said OK, for `steady`.
     pub(crate) fn settle(&self, steady: Duration) -> Result<()> {
-        self.wait(RECOVERY, steady, |sample| sample.is_served() && sample.all_say_ok())
+        self.wait(RECOVERY, steady, is_settled)
     }
 
     /// Makes the setting unless it is there since the boot, and judges the time after it.
@@ -140,9 +142,11 @@ impl Subject<'_> {
     pub(crate) fn repair(&self, case: Case, holder: &str, observation: &mut Observation) -> Result<()> {
         case.repair(holder, &self.variables)?;
         let is_only_missed = observation.breach.as_ref().is_none_or(|(breach, _)| *breach == Breach::Missed);
+        let limit =
+            if observation.conditions.contains("requests-fail") { RECOVERY_OF_VOTES } else { RECOVERY };
         if case.setting.effect != Effect::Harmless
             && is_only_missed
-            && let Err(error) = self.settle(Duration::ZERO)
+            && let Err(error) = self.wait(limit, Duration::ZERO, is_settled)
         {
             let breach =
                 if self.sample(Instant::now()).is_served() { Breach::FalseAlarm } else { Breach::Harm };
@@ -150,6 +154,10 @@ impl Subject<'_> {
         }
         Ok(())
     }
+}
+
+fn is_settled(sample: &Sample) -> bool {
+    sample.is_served() && sample.all_say_ok()
 }
 
 /// The status of a Cygnet node.
