@@ -62,7 +62,7 @@ firewalls: ## the guide's commands for ufw and firewalld, in the lab
 
 crashes: export NEXTEST_PROFILE = long
 crashes: $(PROGRAM) ## every byte arrives through power failures and reloads
-## (40 minutes; RUNS=20 CONNECTIONS=1000)
+## (over an hour; RUNS=20 CONNECTIONS=1000)
 	@scripts/deps.sh lab
 	@CYGNET_BIN=$(CYGNET) CYGNET_CONNECTIONS=10000 CYGNET_RELOADS=200 TEST_ARGS="integrity:: reload::" $(SCENARIOS)
 	@CYGNET_BIN=$(CYGNET) CYGNET_CONNECTIONS=$(or $(CONNECTIONS),1000) CYGNET_RUNS=$(or $(RUNS),20) TEST_ARGS=crashes:: $(SCENARIOS)
