@@ -357,7 +357,7 @@ pub struct ServiceFacts {
     /// The drained servers. They are listed only while no server is usable.
     #[serde(skip)]
     pub drained: Vec<DrainedServer>,
-    /// Servers that are down, start, or are blacklisted.
+    /// Servers that are down, start, or are blacklisted. A drained server is not among them.
     pub servers_failed: Vec<String>,
     /// Direct server return, if the service uses it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -468,7 +468,7 @@ pub struct DrainedServer {
     pub label: String,
     /// Whether it fails its health checks, so that the end of its drain alone would not help.
     pub is_down: bool,
-    /// What ends the drain: a whole command, or a step at its agent.
+    /// The command that ends the drain. If only the agent has drained the server, this says so instead.
     pub remedy: String,
 }
 
