@@ -352,7 +352,10 @@ impl Checks {
         }
         if let Some(due) = target.regular_due.take()
             && ticket.is_extra
-            && matches!(outcome, CheckOutcome::Failed(_) | CheckOutcome::Skipped(_))
+            && matches!(
+                outcome,
+                CheckOutcome::Failed(_) | CheckOutcome::Refused(_) | CheckOutcome::Skipped(_)
+            )
         {
             target.due = Some(due);
             self.due.insert((due, key));
@@ -365,7 +368,10 @@ impl Checks {
             CheckOutcome::OtherRole(_) | CheckOutcome::Superseded(_) | CheckOutcome::Full(_) => {
                 target.passed += 1;
             }
-            CheckOutcome::Failed(_) | CheckOutcome::NotReady(_) | CheckOutcome::Starting(_) => {
+            CheckOutcome::Failed(_)
+            | CheckOutcome::Refused(_)
+            | CheckOutcome::NotReady(_)
+            | CheckOutcome::Starting(_) => {
                 target.failed += 1;
             }
             CheckOutcome::Skipped(_) => target.not_asked += 1,
@@ -385,8 +391,8 @@ impl Checks {
         };
         let rules = (target.check.rise, target.check.fall);
         let was_resting = target.agrees_with_active();
-        let is_first_failure =
-            !target.verdict.state().has_failed() && matches!(outcome, CheckOutcome::Failed(_));
+        let is_first_failure = !target.verdict.state().has_failed()
+            && matches!(outcome, CheckOutcome::Failed(_) | CheckOutcome::Refused(_));
         let flip = target.verdict.take((target.began, now), rules, outcome);
         let counts = |flip: &Flip| flip.from != State::Unknown && !(flip.from.serves() && flip.to.serves());
         target.flips += u64::from(flip.as_ref().is_some_and(counts));

@@ -118,6 +118,8 @@ const RESPONSE: u8 = 3;
 enum CheckFailure {
     /// The server does not work.
     Server(String),
+    /// Nothing listens at its port.
+    Refused(String),
     /// The verdict of a protocol.
     Unhealthy(Unhealthy),
     /// This node cannot run the check.
@@ -127,7 +129,11 @@ enum CheckFailure {
 impl From<io::Error> for CheckFailure {
     fn from(error: io::Error) -> Self {
         let text = error_text(&error);
-        if is_local(&error) { Self::Local(text) } else { Self::Server(text) }
+        match error.kind() {
+            _ if is_local(&error) => Self::Local(text),
+            io::ErrorKind::ConnectionRefused => Self::Refused(text),
+            _ => Self::Server(text),
+        }
     }
 }
 
@@ -186,6 +192,10 @@ pub async fn probe(target: &Target) -> CheckOutcome {
             target.memory.forget_redis();
             CheckOutcome::Failed(truncate_reason(reason))
         }
+        Err(CheckFailure::Refused(reason)) => {
+            target.memory.forget_redis();
+            CheckOutcome::Refused(reason)
+        }
         Err(CheckFailure::Unhealthy(Unhealthy::NotReady(reason))) => {
             CheckOutcome::NotReady(truncate_reason(reason))
         }
@@ -213,7 +223,9 @@ pub(super) async fn response_status(target: &Target, script: Option<Vec<u8>>) ->
     };
     match request.await {
         Ok(status) => Some(Ok(status)),
-        Err(CheckFailure::Server(reason)) => Some(Err(truncate_reason(reason))),
+        Err(CheckFailure::Server(reason) | CheckFailure::Refused(reason)) => {
+            Some(Err(truncate_reason(reason)))
+        }
         Err(CheckFailure::Local(_) | CheckFailure::Unhealthy(_)) => None,
     }
 }

@@ -32,6 +32,8 @@ pub enum CheckOutcome {
     Starting(String),
     /// The server does not work; with the reason.
     Failed(String),
+    /// Nothing listens at the checked port; with the reason. It counts as [`Self::Failed`] does.
+    Refused(String),
     /// The server reports that it cannot serve, with its reason, so no further check has to confirm that.
     NotReady(String),
     /// This node could not run the check (no descriptors, no ports), which says nothing about the server.
@@ -245,7 +247,7 @@ impl CheckHistory {
             }
             CheckOutcome::Starting(reason) => (State::Starting, 1, Some(reason)),
             CheckOutcome::NotReady(reason) => (State::Down, 1, Some(reason)),
-            CheckOutcome::Failed(reason) => (State::Down, fall, Some(reason)),
+            CheckOutcome::Failed(reason) | CheckOutcome::Refused(reason) => (State::Down, fall, Some(reason)),
         };
         self.responds_since = (found != State::Down).then(|| self.responds_since.unwrap_or(now));
         self.last_response = self.responds_since.map(|_| began).or(self.last_response);

@@ -125,7 +125,8 @@ impl Databases {
             State::Primary => CheckOutcome::Passed(Duration::ZERO),
             State::Replica => CheckOutcome::OtherRole("it is a replica".to_owned()),
             State::Starting => CheckOutcome::Starting("it recovers".to_owned()),
-            State::Dead | State::Silent => CheckOutcome::Failed("no connection".to_owned()),
+            State::Dead => CheckOutcome::Refused("connection refused".to_owned()),
+            State::Silent => CheckOutcome::Failed("no connection".to_owned()),
         }
     }
 

@@ -519,8 +519,12 @@ impl Core {
     }
 
     pub fn record(&mut self, now: Time, ticket: Ticket, outcome: CheckOutcome) {
+        let was_refused = matches!(outcome, CheckOutcome::Refused(_));
         let flip = self.checks.result(now, &ticket, outcome);
         let key = (ticket.service, ticket.server);
+        if was_refused && let Some((service, target)) = self.service(&key.0).zip(self.targets.get(&key)) {
+            service.record_refusal(&key.1, &target.address);
+        }
         if let Due::Only(services) = &mut self.due
             && (flip.is_some() || self.checks.is_watched(&key))
         {
@@ -634,6 +638,7 @@ impl Core {
                 service.decide((now, worker_time), &self.checks, &self.contact, self.digest, &writers);
             service.enforce_ejections(worker_time, &decisions, &mut self.round.ejections);
             self.round.has_changed |= service.enforce(now.time, decisions, &mut self.round.ending);
+            service.end_suspicions(&self.checks);
             self.round.has_changed |= (service.pool.claim(), service.pool.refused().count()) != before;
         }
     }

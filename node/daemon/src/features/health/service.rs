@@ -383,15 +383,7 @@ impl Service {
             {
                 self.plan.report(position, Evidence::Works, worker_time);
             }
-            // The admission of a server that does not serve holds clients back anyway.
-            let is_out = || {
-                self.verdict(position, checks)
-                    .is_none_or(|verdict| verdict.state().has_failed() || verdict.state() == State::OtherRole)
-            };
-            if server.state.is_suspect() && (self.plan.check.is_none() || is_out()) {
-                server.state.clear_suspicion();
-            }
-            let doubt = match server.state.is_suspect() {
+            let doubt = match self.is_suspect(position, checks) {
                 true => Some(Suspicion::Suspect),
                 false => outage.map(|_| Suspicion::Blacklisted),
             };
@@ -399,6 +391,38 @@ impl Service {
                 server.state.clear_suspicion();
                 self.plan.report(position, Evidence::Works, worker_time);
             }
+        }
+    }
+
+    /// Whether clients wait for a check to pass. The admission of a server that does not serve holds them back anyway.
+    fn is_suspect(&self, position: usize, checks: &Checks) -> bool {
+        let is_out =
+            |verdict: &CheckHistory| verdict.state().has_failed() || verdict.state() == State::OtherRole;
+        self.plan.servers[position].state.is_suspect()
+            && self.plan.check.is_some()
+            && !self.verdict(position, checks).is_none_or(is_out)
+    }
+
+    /// Ends the suspicions that admissions have replaced. Before [`Self::enforce`], that would open a replica to the writers
+    /// that wait for it.
+    pub(super) fn end_suspicions(&self, checks: &Checks) {
+        for (position, server) in self.plan.servers.iter().enumerate() {
+            if server.state.is_suspect() && !self.is_suspect(position, checks) {
+                server.state.clear_suspicion();
+            }
+        }
+    }
+
+    /// A check that is refused at a primary's own port shows a restart, as a refused client does. No client may have come
+    /// meanwhile, and none comes to a standby.
+    pub(super) fn record_refusal(&self, server: &str, checked: &Endpoint) {
+        let settings = &self.plan.settings;
+        if settings.role() == Role::Primary
+            && settings.data_path() == DataPath::Proxy
+            && let Some(server) = self.position(server).map(|position| &self.plan.servers[position])
+            && server.address == *checked
+        {
+            server.state.suspect();
         }
     }
 
@@ -414,7 +438,8 @@ impl Service {
         let plan = &*self.plan;
         let members = plan.servers.iter().enumerate().map(|(position, server)| {
             let own = &self.servers[position];
-            let is_blacklisted = server.state.is_suspect() || plan.counts_as_failed(position, worker_time);
+            let is_blacklisted =
+                self.is_suspect(position, checks) || plan.counts_as_failed(position, worker_time);
             let outage = server.state.outage(&plan.settings);
             // An open backup would take its share of the hashed clients during a restart.
             let keeps_clients = Binding::by_algorithm(&plan.settings).is_some()

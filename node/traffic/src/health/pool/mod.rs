@@ -433,8 +433,11 @@ impl Group {
         let Self { rules, .. } = self;
         let is_alone = member.kind == plan::Role::Abuse || !(self.has_server || self.falls_back);
         let desperate = |may: bool| if may { Admission::LastResort } else { Admission::Closed };
+        // A failed server leaves that state only after `rise` checks, but the first one tells its role.
+        let is_replica =
+            rules.role == Role::Primary && member.row().is_some_and(|row| row.found == State::OtherRole);
         // Without a check, there is no evidence that the server is meant to be out of service.
-        let if_failed = desperate(!rules.has_check || (rules.tries_failed && is_alone));
+        let if_failed = desperate(!rules.has_check || (rules.tries_failed && is_alone && !is_replica));
         let needs_role = rules.role != Role::Any;
         let is_ejected = self.ejection.applies_to(member);
         let (health, admission) = match member.state() {

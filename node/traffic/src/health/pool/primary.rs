@@ -332,7 +332,7 @@ impl Member<'_> {
     }
 
     /// The latest streak of checks, if this node can reach the server.
-    fn row(&self) -> Option<Row> {
+    pub(super) fn row(&self) -> Option<Row> {
         self.verdict.filter(|_| self.has_route).map(CheckHistory::row)
     }
 

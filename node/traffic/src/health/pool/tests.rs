@@ -161,6 +161,15 @@ fn failed_servers_are_a_last_resort_only_while_none_serves() {
 }
 
 #[test]
+fn a_failed_primary_is_no_last_resort_once_it_has_reported_to_be_a_replica() {
+    for primaries in [Primaries::One, Primaries::OneOfMany, Primaries::Many] {
+        let mut node = Node::new(Rules { tries_failed: true, primaries, ..PRIMARY }, 2);
+        assert_eq!(node.check("UR DR DR DR").admissions(), [LastResort, Closed], "{primaries:?}");
+        assert_eq!(node.check("RR").admissions(), [Closed, Closed], "{primaries:?}");
+    }
+}
+
+#[test]
 fn a_start_does_not_lower_the_evidence_for_replacing_a_primary() {
     let stalled = || {
         let mut node = Node::new(PRIMARY, 2);

@@ -158,7 +158,7 @@ async fn query(
 impl CheckFailure {
     fn into_reason(self) -> String {
         match self {
-            Self::Server(reason) | Self::Local(reason) => reason,
+            Self::Server(reason) | Self::Refused(reason) | Self::Local(reason) => reason,
             Self::Unhealthy(mut unhealthy) => std::mem::take(unhealthy.reason_mut()),
         }
     }

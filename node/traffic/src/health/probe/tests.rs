@@ -35,7 +35,7 @@ fn send_expect(send: &str, expect: &str) -> SendExpect {
 
 fn failed(outcome: CheckOutcome) -> String {
     match outcome {
-        CheckOutcome::Failed(reason) => reason,
+        CheckOutcome::Failed(reason) | CheckOutcome::Refused(reason) => reason,
         other => panic!("{other:?}"),
     }
 }
@@ -172,7 +172,7 @@ async fn a_closed_port_fails_and_a_silent_server_times_out() {
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind((HERE, 0).into()).unwrap();
     let refused = probe(&target(closed.local_addr().unwrap(), http(), TEST_TIMEOUT)).await;
-    assert_eq!(failed(refused), "connection refused");
+    assert_eq!(refused, CheckOutcome::Refused("connection refused".to_owned()));
 }
 
 #[tokio::test]

@@ -71,7 +71,14 @@ pub enum Admission {
 
 impl Admission {
     const ALL: [Self; 4] = [Self::Open, Self::LastResort, Self::Pending, Self::Closed];
+
+    fn of(bits: u8) -> Self {
+        Self::ALL[usize::from(bits & !SUSPECT) % Self::ALL.len()]
+    }
 }
+
+/// The bit of a server that has refused a connect, and may restart in another role: a health check has to pass first.
+const SUSPECT: u8 = 0x80;
 
 /// Whether a server may be chosen now: its [`Admission`], and the connects that have failed since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,10 +115,9 @@ pub struct ServerState {
     availability: Availability,
     /// Takes the place of `availability` under Pen's rules.
     pub fixed_blacklist: FixedBlacklist,
-    /// The [`Admission`]. It is next to `availability`, so that reading both touches one cache line.
+    /// The [`Admission`], and [`SUSPECT`]. They share a byte, so that no worker combines a former admission with the end of a
+    /// suspicion. It is next to `availability`, so that reading both touches one cache line.
     admission: AtomicU8,
-    /// The server has refused a connect, and may restart in another role: a health check has to pass first.
-    suspect: AtomicBool,
     /// The newest plan lacks the server.
     removed: AtomicBool,
     /// The percentage of its weight that the server's agent has reported. It may change every few seconds, and connections
@@ -119,7 +125,7 @@ pub struct ServerState {
     agent_percent: AtomicU16,
     /// The failures of real requests.
     pub passive: PassiveCheck,
-    /// Wakes the task of the health checks when a worker changes `availability`, `suspect` or `passive`.
+    /// Wakes the task of the health checks when a worker changes `availability`, `passive` or the suspicion.
     changed: Arc<Notify>,
     /// When the server last became available.
     pub slow_start: SlowStart,
@@ -147,7 +153,6 @@ impl ServerState {
             availability: Availability::default(),
             fixed_blacklist: FixedBlacklist::default(),
             admission: AtomicU8::new(Admission::Open as u8),
-            suspect: AtomicBool::new(false),
             removed: AtomicBool::new(false),
             agent_percent: AtomicU16::new(100),
             passive: PassiveCheck::default(),
@@ -199,29 +204,31 @@ impl ServerState {
     pub fn set_admission(&self, admission: Admission) {
         // Workers read this cache line with each choice, so it is not written without need.
         if self.admission() != admission {
-            self.admission.store(admission as u8, Ordering::Relaxed);
+            let keep_suspicion = |bits| Some(bits & SUSPECT | admission as u8);
+            let _ = self.admission.fetch_update(Ordering::Relaxed, Ordering::Relaxed, keep_suspicion);
         }
     }
 
     #[must_use]
     pub fn admission(&self) -> Admission {
-        Admission::ALL[usize::from(self.admission.load(Ordering::Relaxed)) % Admission::ALL.len()]
+        Admission::of(self.admission.load(Ordering::Relaxed))
     }
 
     /// Holds new clients back until [`ServerState::clear_suspicion`].
     pub fn suspect(&self) {
-        if self.admission() == Admission::Open && !self.suspect.swap(true, Ordering::Relaxed) {
+        let may_open = matches!(self.admission(), Admission::Open | Admission::Pending);
+        if may_open && self.admission.fetch_or(SUSPECT, Ordering::Relaxed) & SUSPECT == 0 {
             self.changed.notify_one();
         }
     }
 
     #[must_use]
     pub fn is_suspect(&self) -> bool {
-        self.suspect.load(Ordering::Relaxed)
+        self.admission.load(Ordering::Relaxed) & SUSPECT != 0
     }
 
     pub fn clear_suspicion(&self) {
-        self.suspect.store(false, Ordering::Relaxed);
+        self.admission.fetch_and(!SUSPECT, Ordering::Relaxed);
     }
 
     /// Counts a failure for the passive check, if the service has one.
@@ -263,11 +270,12 @@ impl ServerState {
     /// Whether a client that is not bound to the server may get it at `now`.
     #[must_use]
     pub fn standing(&self, now: Time, service: &Service) -> Standing {
-        match self.admission() {
+        let bits = self.admission.load(Ordering::Relaxed);
+        match Admission::of(bits) {
             Admission::Closed => Standing::Closed,
             Admission::Pending => Standing::Pending,
             Admission::LastResort => Standing::LastResort,
-            Admission::Open if self.is_suspect() => Standing::Pending,
+            Admission::Open if bits & SUSPECT != 0 => Standing::Pending,
             Admission::Open if service.quirks.fixed_blacklist => self
                 .fixed_blacklist
                 .until(now, service.blacklist)

@@ -1,9 +1,11 @@
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Barrier;
+use std::time::Instant;
 
 use cygnet_config::parse_cluster;
 use cygnet_traffic::availability::ServerFailure;
 use cygnet_traffic::clients::ClientTable;
-use cygnet_traffic::plan::{Admin, Registry, RequestFailure, SourceAddress};
+use cygnet_traffic::plan::{Admin, Registry, RequestFailure, SourceAddress, Standing};
 
 use super::*;
 
@@ -156,6 +158,71 @@ fn a_failure_in_a_large_configuration_shows_until_the_server_works() {
         core.observe(time, &ClusterView::default(), Duty::default(), |_, _| false);
         core.poll(Now { time, unix_ms: 0 }, time).unwrap();
         assert_eq!(core.decision("s1199", &service.servers[0].name).cause, expected, "second {second}");
+    }
+}
+
+/// A primary that has passed its first check.
+fn serving_primary(server_keys: &str) -> (Core, Plan) {
+    let file = format!(
+        "[[service]]\nname = 'db'\nlisten = ['192.0.2.1:5432']\ncheck = {{ type = 'postgresql', role = 'primary' }}\n\
+         [[service.server]]\nname = 'db1'\naddress = '10.1.0.1:5432'\n{server_keys}"
+    );
+    let cluster = parse_cluster(&file, "c").unwrap();
+    let source = SourceAddress::Fixed([10, 1, 0, 9].into());
+    let plan =
+        Registry::new(1).plan(&cluster, &ClientTable::new(64), &|_, _| Admin::Ready, &|_, _| Ok(source));
+    let mut core = new_core();
+    core.configure(Now { time: Time::ZERO, unix_ms: 0 }, Time::ZERO, &plan, &cluster);
+    core.observe(Time::ZERO, &ClusterView::default(), Duty::default(), |_, _| false);
+    check(&mut core, 10, CheckOutcome::Passed(Duration::ZERO));
+    assert_eq!(plan.services[0].standing(0, Time::ZERO), Standing::Good);
+    (core, plan)
+}
+
+fn check(core: &mut Core, second: u64, outcome: CheckOutcome) {
+    let time = Time::ZERO + Duration::from_secs(second);
+    let ticket = core.start_checks(time).remove(0);
+    core.record(time, ticket, outcome);
+    core.poll(Now { time, unix_ms: 9 }, time).unwrap();
+}
+
+#[test]
+fn a_primary_that_restarts_as_a_replica_is_at_no_moment_open_to_workers() {
+    for _ in 0..100 {
+        let (mut core, plan) = serving_primary("");
+        let service = &plan.services[0];
+        service.servers[0].state.suspect();
+        let start = Barrier::new(2);
+        std::thread::scope(|scope| {
+            let worker = scope.spawn(|| {
+                start.wait();
+                let began = Instant::now();
+                let mut standings = std::iter::repeat_with(|| service.standing(0, Time::ZERO))
+                    .take_while(|_| began.elapsed() < Duration::from_secs(60));
+                standings.find(|standing| *standing != Standing::Pending)
+            });
+            start.wait();
+            check(&mut core, 20, CheckOutcome::OtherRole("it is a replica".to_owned()));
+            assert_eq!(worker.join().unwrap(), Some(Standing::Closed));
+        });
+        assert!(!service.servers[0].state.is_suspect(), "it needs no extra checks");
+    }
+}
+
+#[test]
+fn writers_wait_for_the_role_of_a_primary_whose_port_has_refused_a_check() {
+    let refused = || CheckOutcome::Refused("connection refused".to_owned());
+    let cases = [
+        ("", refused(), Standing::Pending),
+        ("", CheckOutcome::Failed("no answer within 1s".to_owned()), Standing::Good),
+        ("check_port = 5433", refused(), Standing::Good),
+    ];
+    for (keys, outcome, expected) in cases {
+        let (mut core, plan) = serving_primary(keys);
+        check(&mut core, 20, outcome.clone());
+        assert_eq!(plan.services[0].standing(0, Time::ZERO), expected, "{keys} {outcome:?}");
+        check(&mut core, 30, CheckOutcome::Passed(Duration::ZERO));
+        assert_eq!(plan.services[0].standing(0, Time::ZERO), Standing::Good);
     }
 }
 

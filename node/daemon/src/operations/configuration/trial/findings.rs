@@ -103,7 +103,10 @@ impl Servers {
                     ((false, "would leave no server, not even"), why)
                 }
                 CheckOutcome::Skipped(why) => ((false, "could not be tried on"), why),
-                CheckOutcome::Starting(why) | CheckOutcome::Failed(why) | CheckOutcome::NotReady(why) => {
+                CheckOutcome::Starting(why)
+                | CheckOutcome::Failed(why)
+                | CheckOutcome::Refused(why)
+                | CheckOutcome::NotReady(why) => {
                     if self.works_now(server) {
                         ((true, "would take out"), why)
                     } else {
@@ -189,6 +192,7 @@ fn reason(outcome: &CheckOutcome) -> Option<&str> {
         | CheckOutcome::Full(why)
         | CheckOutcome::Starting(why)
         | CheckOutcome::Failed(why)
+        | CheckOutcome::Refused(why)
         | CheckOutcome::NotReady(why)
         | CheckOutcome::Skipped(why) => Some(why),
     }
