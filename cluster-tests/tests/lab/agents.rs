@@ -122,6 +122,30 @@ fn a_server_follows_its_agent_and_keeps_its_connections() -> Result<()> {
 }
 
 #[test]
+fn the_status_names_both_the_agent_and_the_command_that_end_a_drain() -> Result<()> {
+    enter::lab(|| {
+        serve(9001, "a")?;
+        let agent = Agent::start()?;
+        let solo = Solo::start(CLUSTER)?;
+        let advises = |advice: &str| {
+            wait::until(LIMIT, advice, || {
+                let status = solo.command()?.args(["status", "--check"]).output()?;
+                Ok(String::from_utf8(status.stdout)?.contains(advice).then_some(()))
+            })
+        };
+        agent.send("maint\n");
+        solo.json(&["server", "drain", "web", "b", "--yes"])?;
+        advises("return a: have its agent take back `maint`\n")?;
+        solo.json(&["server", "drain", "web", "a", "--yes"])?;
+        advises("return a: have its agent take back `maint`, and run: cygnet server ready web a\n")?;
+
+        agent.send("ready\n");
+        solo.json(&["server", "ready", "web", "a"])?;
+        wait_for(&solo, "up", &json!({ "percent": 100 }))
+    })
+}
+
+#[test]
 fn the_word_of_an_agent_outlasts_a_restart_until_the_agent_undoes_it() -> Result<()> {
     enter::lab(|| {
         serve(9001, "a")?;

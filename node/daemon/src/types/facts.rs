@@ -466,9 +466,9 @@ impl Trouble {
 pub struct DrainedServer {
     /// The server in a sentence.
     pub label: String,
-    /// Whether it fails its health checks, so that the end of its drain alone would not help.
+    /// Whether it fails its health check or connect check, so that the end of its drain alone would not help.
     pub is_down: bool,
-    /// The command that ends the drain. If only the agent has drained the server, this says so instead.
+    /// What ends the drain: a command, a word of its agent, or both.
     pub remedy: String,
 }
 

@@ -387,13 +387,20 @@ fn the_status_does_not_advise_to_return_a_drained_server_that_is_down() {
 
 #[test]
 fn the_command_that_the_status_advises_ends_an_outage_by_drains() {
-    for drains in [&["web dead app"][..], &["127.0.0.1"], &["web dead app", "127.0.0.1"]] {
+    let check = "check = { type = 'tcp', interval = '200ms' }";
+    let cases = [
+        (check, &["web dead app"][..]),
+        (check, &["127.0.0.1"]),
+        (check, &["web dead app", "127.0.0.1"]),
+        ("", &["web dead app"]),
+    ];
+    for (check, drains) in cases {
         let mut user = User::ordinary();
         let app = server("app");
         let (_bound, dead) = closed_port();
         let listen = user.listen;
         user.serve(&format!(
-            "[[service]]\nname = 'web'\nlisten = ['{listen}']\ncheck = {{ type = 'tcp', interval = '200ms' }}\n\
+            "[[service]]\nname = 'web'\nlisten = ['{listen}']\n{check}\n\
              server = [{{ name = 'dead', address = '{dead}' }}, {{ name = 'app', address = '{app}' }}]\n"
         ));
         for servers in drains {

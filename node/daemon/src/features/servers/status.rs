@@ -16,6 +16,7 @@ use crate::shared::ability::{Inabilities, vips_of};
 use crate::shared::running::Running;
 use crate::types::facts::{CHECKS_SHOWN, DirectFacts, DrainedServer, ServiceFacts, TROUBLES_SHOWN, Trouble};
 use crate::types::health::{CHECK_THE_SERVER, CheckView, ServerCheck};
+use crate::types::servers::AgentView;
 use crate::types::trouble_state::TroubleState;
 use crate::types::verdict::Evidence;
 
@@ -87,6 +88,10 @@ fn selected(
         }
         let has_role = configured.is_some_and(|configured| configured.role() != Role::Any);
         let is_checked = configured.is_none_or(|configured| configured.check.is_some());
+        let with_agents =
+            configured.into_iter().flat_map(|it| &it.servers).filter(|it| it.agent_port.is_some());
+        let agents: HashMap<&str, AgentView> =
+            with_agents.filter_map(|it| Some((it.name.as_str(), servers.agents.view(it)?))).collect();
         for (server, decision) in stats.servers.iter().zip(decisions) {
             let check = is_checked
                 .then(|| servers.health.cluster_view(&peers, &service.name, &server.name))
@@ -104,10 +109,15 @@ fn selected(
             let is_drained =
                 server.regular && server.drained && !service.servers_failed.contains(&server.name);
             if is_drained && service.servers_usable == 0 {
+                let agents_word = agents.get(server.name.as_str()).and_then(|it| it.withdrawn_by.as_deref());
+                let is_down = match &check {
+                    Some(check) => check.is_down(),
+                    None => servers.health.connect_failure(&service.name, &server.name).is_some(),
+                };
                 service.drained.push(DrainedServer {
                     label: server_label(&server.name, &server.address),
-                    is_down: check.as_ref().is_some_and(CheckView::is_down),
-                    remedy: end_of_drain(running, &service.name, server),
+                    is_down,
+                    remedy: end_of_drain(running, &service.name, server, agents_word),
                 });
             }
             let failing = check.filter(|check| {
@@ -138,8 +148,8 @@ fn selected(
     services
 }
 
-/// How to return a drained server. Its own drain and that of its machine end separately.
-fn end_of_drain(running: &Running, service: &str, server: &ServerStats) -> String {
+/// How to return a drained server. Its own drain, that of its machine and that of its agent end separately.
+fn end_of_drain(running: &Running, service: &str, server: &ServerStats, agents_word: Option<&str>) -> String {
     let state = &running.made_from;
     let machine = server.address.parse::<SocketAddr>().ok().map(|address| address.ip());
     let mut commands = Vec::new();
@@ -149,7 +159,12 @@ fn end_of_drain(running: &Running, service: &str, server: &ServerStats) -> Strin
     if state.admin(service, &server.name) != Admin::Ready {
         commands.push(format!("cygnet server ready {service} {}", server.name));
     }
-    if commands.is_empty() { "have its agent end the drain".to_owned() } else { commands.join(" && ") }
+    let commands = commands.join(" && ");
+    match agents_word {
+        None => commands,
+        Some(word) if commands.is_empty() => format!("have its agent take back `{word}`"),
+        Some(word) => format!("have its agent take back `{word}`, and run: {commands}"),
+    }
 }
 
 /// A server that its agent reports down is drained in the plan, but it has failed all the same.

@@ -233,13 +233,18 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
 
 /// The next step for services whose servers have failed or are drained.
 fn remedy_for_servers(services: &[&ServiceFacts], troubles: &[&Trouble]) -> String {
-    let drained = services.iter().flat_map(|service| &service.drained);
+    let best = services.iter().filter_map(|service| service.drained.iter().min_by_key(|it| it.is_down));
+    let best: Vec<&DrainedServer> = best.collect();
+    let needs_several_commands = best.windows(2).any(|pair| pair[0].remedy != pair[1].remedy);
     let is_all_drained = services.iter().all(|service| service.servers_failed.is_empty());
     let repair = match troubles {
         [] => "cygnet server list --failed".to_owned(),
         _ => repairs::remedy(services, troubles),
     };
-    match drained.min_by_key(|server| server.is_down) {
+    match best.into_iter().min_by_key(|server| server.is_down) {
+        Some(DrainedServer { label, is_down: false, remedy }) if is_all_drained && needs_several_commands => {
+            format!("return a server of each service, and begin with {label}: {remedy}")
+        }
         Some(DrainedServer { label, is_down: false, remedy }) if is_all_drained => {
             format!("return {label}: {remedy}")
         }

@@ -615,6 +615,29 @@ fn a_failed_server_degrades_and_no_server_is_down() {
 }
 
 #[test]
+fn the_advice_says_if_one_command_does_not_return_all_services() {
+    let advice = |commands: [&str; 2]| {
+        let mut facts = facts();
+        let first = facts.services.remove(0);
+        facts.services =
+            Vec::from_iter(["web", "api"].into_iter().zip(commands).map(|(name, command)| ServiceFacts {
+                name: name.into(),
+                servers_usable: 0,
+                servers_drained: first.servers,
+                drained: vec![DrainedServer { label: "s1".into(), is_down: false, remedy: command.into() }],
+                unable: Some(Obstacle::no_server()),
+                ..first.clone()
+            }));
+        Status::of(facts).reasons.remove(0).remedy
+    };
+    assert_eq!(advice(["ready host", "ready host"]), "return s1: ready host");
+    assert_eq!(
+        advice(["ready web", "ready api"]),
+        "return a server of each service, and begin with s1: ready web"
+    );
+}
+
+#[test]
 fn the_end_of_a_drain_is_advised_only_if_the_drained_server_would_serve() {
     let reason = |is_down: bool| {
         let mut facts = facts();
