@@ -315,8 +315,8 @@ pub enum Refusal {
     },
     /// No certificate has this name.
     #[error(
-        "the cluster keeps no certificate {name}; `cygnet certificate add {name}` puts it there, `cygnet \
-         certificate list` shows what it keeps"
+        "the cluster keeps no certificate or password {name}; while a node runs, `cygnet certificate add {name}` or \
+         `cygnet password add {name}` puts it there"
     )]
     CertificateUnknown {
         /// The certificate's name.
