@@ -1,7 +1,8 @@
 //! The effect of services on the verdict: services that are unavailable here or elsewhere, and servers that
 //! are missing. One line per cause.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cygnet_base::events::ConditionKind as Kind;
 use cygnet_base::names::FirstNames;
@@ -233,29 +234,40 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &Obstacle, is_do
 
 /// The next step for services whose servers have failed or are drained.
 fn remedy_for_servers(services: &[&ServiceFacts], troubles: &[&Trouble]) -> String {
-    let best = services.iter().filter_map(|service| service.drained.iter().min_by_key(|it| it.is_down));
-    let best: Vec<&DrainedServer> = best.collect();
-    let needs_several_commands = best.windows(2).any(|pair| pair[0].remedy != pair[1].remedy);
     let is_all_drained = services.iter().all(|service| service.servers_failed.is_empty());
     let repair = match troubles {
         [] => "cygnet server list --failed".to_owned(),
         _ => repairs::remedy(services, troubles),
     };
-    match best.into_iter().min_by_key(|server| server.is_down) {
-        Some(DrainedServer { label, is_down: false, remedy }) if is_all_drained && needs_several_commands => {
-            format!("return a server of each service, and begin with {label}: {remedy}")
+    let Some((DrainedServer { label, is_down, remedy }, restored)) = best_to_return(services) else {
+        return repair;
+    };
+    let is_enough = restored == services.len();
+    match (is_down, is_all_drained) {
+        (false, true) if is_enough => format!("return {label}: {remedy}"),
+        (false, true) => format!("return a server of each service, and begin with {label}: {remedy}"),
+        (false, false) if is_enough => format!("{repair}; or return the drained {label}: {remedy}"),
+        (false, false) => {
+            format!("{repair}; or return the drained {label} for some of these services: {remedy}")
         }
-        Some(DrainedServer { label, is_down: false, remedy }) if is_all_drained => {
-            format!("return {label}: {remedy}")
-        }
-        Some(DrainedServer { label, is_down: true, remedy }) if is_all_drained => {
-            format!("start or repair {label}, and then return it: {remedy}")
-        }
-        Some(DrainedServer { label, is_down: false, remedy }) => {
-            format!("{repair}; or return the drained {label}: {remedy}")
-        }
-        _ => repair,
+        (true, true) => format!("start or repair {label}, and then return it: {remedy}"),
+        (true, false) => repair,
     }
+}
+
+/// The first drained server whose remedy restores the most services, and their number. One command can return a whole machine.
+fn best_to_return<'a>(services: &[&'a ServiceFacts]) -> Option<(&'a DrainedServer, usize)> {
+    let mut restored: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for service in services {
+        for server in service.drained.iter().filter(|server| !server.is_down) {
+            restored.entry(&server.remedy).or_default().insert(&service.name);
+        }
+    }
+    services
+        .iter()
+        .flat_map(|service| &service.drained)
+        .map(|server| (server, restored.get(server.remedy.as_str()).map_or(0, BTreeSet::len)))
+        .min_by_key(|(server, count)| (server.is_down, Reverse(*count)))
 }
 
 /// Counts the drained servers, and names those that would not serve after the end of their drain.

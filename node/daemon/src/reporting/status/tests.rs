@@ -615,26 +615,33 @@ fn a_failed_server_degrades_and_no_server_is_down() {
 }
 
 #[test]
-fn the_advice_says_if_one_command_does_not_return_all_services() {
-    let advice = |commands: [&str; 2]| {
+fn the_advice_restores_the_most_services_and_says_if_some_are_left() {
+    // The commands that return the servers of two services. `!` marks a dead server.
+    let advice = |services: [&str; 2], failed: &[&str]| {
         let mut facts = facts();
         let first = facts.services.remove(0);
-        facts.services =
-            Vec::from_iter(["web", "api"].into_iter().zip(commands).map(|(name, command)| ServiceFacts {
+        let server = |command: &str| DrainedServer {
+            label: "s".into(),
+            is_down: command.starts_with('!'),
+            remedy: command.trim_start_matches('!').into(),
+        };
+        for (name, commands) in ["web", "api"].into_iter().zip(services) {
+            facts.services.push(ServiceFacts {
                 name: name.into(),
                 servers_usable: 0,
-                servers_drained: first.servers,
-                drained: vec![DrainedServer { label: "s1".into(), is_down: false, remedy: command.into() }],
+                servers_drained: commands.split(' ').count(),
+                servers_failed: failed.iter().map(ToString::to_string).collect(),
+                drained: commands.split(' ').map(server).collect(),
                 unable: Some(Obstacle::no_server()),
                 ..first.clone()
-            }));
+            });
+        }
         Status::of(facts).reasons.remove(0).remedy
     };
-    assert_eq!(advice(["ready host", "ready host"]), "return s1: ready host");
-    assert_eq!(
-        advice(["ready web", "ready api"]),
-        "return a server of each service, and begin with s1: ready web"
-    );
+    assert_eq!(advice(["one two", "one two"], &[]), "return s: one");
+    assert_eq!(advice(["one two", "!one two"], &[]), "return s: two");
+    assert_eq!(advice(["one", "two"], &[]), "return a server of each service, and begin with s: one");
+    assert!(advice(["one", "two"], &["dead"]).ends_with("s for some of these services: one"));
 }
 
 #[test]
