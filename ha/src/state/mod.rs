@@ -313,7 +313,7 @@ pub enum Refusal {
         /// The certificate's name.
         name: String,
     },
-    /// No certificate has this name.
+    /// No certificate or password has this name.
     #[error(
         "the cluster keeps no certificate or password {name}; while a node runs, `cygnet certificate add {name}` or \
          `cygnet password add {name}` puts it there"

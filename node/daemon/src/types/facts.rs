@@ -468,7 +468,7 @@ pub struct DrainedServer {
     pub label: String,
     /// Whether it fails its health check or connect check, so that the end of its drain alone would not help.
     pub is_down: bool,
-    /// What ends the drain: a command, a word of its agent, or both.
+    /// The operator ends the drain by these steps: running a command, changing the report of the agent, or both.
     pub remedy: String,
 }
 

@@ -55,7 +55,7 @@ pub struct Ticket {
     is_extra: bool,
 }
 
-/// The state of a server whose checks pass, but to which a client's connect has failed.
+/// The state of a server that is up by its checks, but has failed a client's connect, or as a primary has refused a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suspicion {
     /// The blacklisting ends after `rise` checks have passed.

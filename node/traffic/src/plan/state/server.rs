@@ -440,6 +440,18 @@ mod tests {
     }
 
     #[test]
+    fn a_suspicion_outlasts_a_change_of_the_admission() {
+        let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
+        let service = Service::new("db");
+        server.set_admission(Admission::Pending);
+        server.suspect();
+        server.set_admission(Admission::Open);
+        assert_eq!(server.standing(Time::ZERO, &service), Standing::Pending);
+        server.clear_suspicion();
+        assert_eq!(server.standing(Time::ZERO, &service), Standing::Good);
+    }
+
+    #[test]
     fn an_admitted_connection_counts_from_the_completed_connect_on() {
         let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
         let (mut first, second) = (server.admit(1).unwrap(), server.admit(1).unwrap());
